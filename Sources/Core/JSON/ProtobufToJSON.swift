@@ -77,7 +77,7 @@ extension JSONWriter {
         try value(last, field, bytes, style, depth)
     }
 
-    private func isLeftOut(_ occurrence: Occurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
+    func isLeftOut(_ occurrence: Occurrence, _ field: FieldDescriptor, _ style: MessageJSONStyle) -> Bool {
         if case .message = field.kind { return false }
         // A member of a oneof is shown even when it is zero, except in Go's structs.
         if style == .gateway, field.label == .explicit { return false }
@@ -87,7 +87,7 @@ extension JSONWriter {
         }
     }
 
-    private mutating func value(
+    mutating func value(
         _ occurrence: Occurrence, _ field: FieldDescriptor, _ bytes: RawSpan, _ style: MessageJSONStyle, _ depth: Int
     ) throws(WireError) {
         switch (field.kind, occurrence) {
@@ -117,7 +117,7 @@ extension JSONWriter {
     }
 }
 
-private enum Occurrence {
+enum Occurrence {
     case number(UInt64)
     case payload(Range<Int>)
 }

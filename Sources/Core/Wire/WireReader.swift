@@ -21,7 +21,7 @@ package struct WireReader: ~Escapable {
     package static let nestedTxnMax = 128
 
     private let bytes: RawSpan
-    private(set) var position = 0
+    package private(set) var position = 0
     private var end: Int
     private var depth = 0
     /// The field that `nextField` has returned last.
