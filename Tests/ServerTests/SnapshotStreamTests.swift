@@ -22,14 +22,18 @@ import Wire
         var waiting = 0
         var asked = 0
         var ended: (GRPCStatus) -> Void = { _ in }
+        var began: () -> Void = {}
 
         func send(_ encode: (inout Bytes) -> Void) -> Int? {
             var message: Bytes = []
             encode(&message)
+            if waiting == 0 { began() }
             waiting += message.count
             return waiting
         }
 
+        func begin(rest: Int, _ encode: (inout Bytes) -> Void) { Issue.record("a snapshot is sent in whole messages") }
+        func sendRest(_ part: RawSpan) { Issue.record("a snapshot is sent in whole messages") }
         func finish(_ status: GRPCStatus) { ended(status) }
         func notifyWritable() { asked += 1 }
         var connection: Int32 { -1 }
@@ -58,6 +62,8 @@ import Wire
             waitForStore()
         }
         let stream = SnapshotStream(api, .inner, outlet)
+        // A transport also tells of room that nobody has asked for. That must not make more pieces.
+        outlet.began = { [unowned stream] in for _ in 0..<3 { stream.writable() } }
         var left = 4
         for number in 0..<left {
             var put = PutRequest()

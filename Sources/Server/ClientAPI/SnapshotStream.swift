@@ -86,6 +86,8 @@ final class SnapshotStream: ServiceStream {
     }
 
     func writable() {
+        // Room is also told unasked, while the next pieces are being read already.
+        guard patience != nil else { return }
         stopWaiting()
         if !isOver { more() }
     }
