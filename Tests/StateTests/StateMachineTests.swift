@@ -496,12 +496,12 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         for world in [follower, restarting] {
             #expect(world.state.lessor.all().sorted() == asked.state.lessor.all().sorted(), "seed \(seed)")
             for lease in asked.state.lessor.all() {
-                #expect(world.state.lessor.keys(of: lease) == asked.state.lessor.keys(of: lease), "seed \(seed)")
+                #expect(world.state.lessor.sortedKeys(of: lease) == asked.state.lessor.sortedKeys(of: lease), "seed \(seed)")
             }
         }
         // Every lease holds exactly the live keys that name it.
         for lease in asked.state.lessor.all() {
-            for key in asked.state.lessor.keys(of: lease) ?? [] {
+            for key in asked.state.lessor.sortedKeys(of: lease) ?? [] {
                 let found = asked.state.kv.keyValue(key.rawSpan, at: .max)
                 let stored = try #require(found)
                 #expect(try KeyValue(decoding: stored).lease == lease.rawValue, "seed \(seed)")

@@ -98,7 +98,7 @@ extension KeyValueStore {
     }
 
     /// A list of very many changes that grows takes milliseconds each time it is moved, so it gets its whole room at first.
-    private func makeRoom(forDeleting count: Int) {
+    package func makeRoom(forDeleting count: Int) {
         guard count > 1_000 else { return }
         changes.makeRoom(for: count)
         batch.makeRoom(for: count)

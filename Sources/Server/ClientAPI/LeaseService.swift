@@ -25,7 +25,7 @@ extension ClientAPI {
         add("/etcdserverpb.Lease/LeaseTimeToLive", for: .user, LeaseTimeToLiveRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try state.authoriseTimeToLive(LeaseID(request.id), withKeys: request.keys, identity)
-            if member.isLeader { return answer(reply, timeToLive(request)) }
+            if member.isLeader { return timeToLive(request, { $0.encoded() }) { [member] in member.respond(reply, $0) } }
             var internalRequest = LeasePB.LeaseInternalRequest()
             internalRequest.leaseTimeToLiveRequest = request
             forward("/leases/internal", body: internalRequest.encoded()) { [unowned self] result in
@@ -50,10 +50,12 @@ extension ClientAPI {
             try state.authoriseLeases(identity)
             member.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
-                var response = LeaseLeasesResponse()
-                response.header = header()
-                response.leases = state.lessor.all().map { LeaseStatus(id: $0.rawValue) }
-                answer(reply, response)
+                let (header, listing) = (header(), state.lessor.listing())
+                list(state.lessor.count) {
+                    LeaseLeasesResponse(header: header, leases: listing().map { LeaseStatus(id: $0.rawValue) }).encoded()
+                } _: { [member] in
+                    member.respond(reply, $0)
+                }
             }
         }
         add(stream: "/etcdserverpb.Lease/LeaseKeepAlive") { [unowned self] caller, outlet in
@@ -64,19 +66,35 @@ extension ClientAPI {
         }
     }
 
-    func timeToLive(_ request: LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse {
+    /// `encode` may be called on another thread.
+    func timeToLive(
+        _ request: LeaseTimeToLiveRequest, _ encode: @escaping @Sendable (LeaseTimeToLiveResponse) -> Bytes,
+        _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void
+    ) {
         let id = LeaseID(request.id)
-        var response = LeaseTimeToLiveResponse()
-        response.header = header()
-        response.id = request.id
-        if let times = state.lessor.timeToLive(id, now: state.clock.now) {
-            response.grantedTTL = times.granted
-            response.ttl = times.remaining ?? 0
-            if request.keys { response.keys = state.lessor.sortedKeys(of: id, state.kv.breather) ?? [] }
-        } else {
-            response.ttl = -1
+        let times = state.lessor.timeToLive(id, now: state.clock.now)
+        let response = LeaseTimeToLiveResponse(
+            header: header(), id: request.id, ttl: times.map { $0.remaining ?? 0 } ?? -1, grantedTTL: times?.granted ?? 0)
+        let keys = (request.keys ? state.lessor.keys(of: id) : nil) ?? KeySet()
+        let make: @Sendable () -> Bytes = {
+            var response = response
+            response.keys = Lessor.sorted(keys)
+            return encode(response)
         }
-        return response
+        list(keys.count, make, done)
+    }
+
+    /// Sorts and encodes so many leases or keys: many of them on another thread.
+    private func list(_ count: Int, _ make: @escaping @Sendable () -> Bytes, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
+        guard count > 1_000 else { return done(.success(make())) }
+        // Lists must leave room for the reads that wait.
+        guard waitingBytes < ClientAPI.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
+        let bytes = min(16 * count, ClientAPI.waitingBytesMax / 4)
+        waitingBytes += bytes
+        scans.run(member.loop, make) { [tether] answer in
+            tether.owner?.waitingBytes -= bytes
+            done(.success(answer))
+        }
     }
 
     /// Renews a lease through the leader. The answer's TTL is 0 when the lease does not exist.

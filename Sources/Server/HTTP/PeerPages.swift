@@ -125,12 +125,20 @@ extension ClientAPI {
             return answer(.error(400, "error unmarshalling request"))
         }
         caughtUp(answer) { [unowned self] in
-            var response = LeasePB.LeaseInternalResponse()
-            var found = timeToLive(inner)
-            guard found.ttl >= 0 else { return answer(.error(404, "lease not found")) }
-            found.header = ResponseHeader()
-            response.leaseTimeToLiveResponse = found
-            answer(PeerPageAnswer(contentType: "application/protobuf", body: response.encoded()))
+            guard let times = state.lessor.timeToLive(LeaseID(inner.id), now: state.clock.now), times.remaining ?? 0 >= 0 else {
+                return answer(.error(404, "lease not found"))
+            }
+            timeToLive(inner) { found in
+                var response = LeasePB.LeaseInternalResponse()
+                response.leaseTimeToLiveResponse = found
+                response.leaseTimeToLiveResponse?.header = ResponseHeader()
+                return response.encoded()
+            } _: { result in
+                switch result {
+                case .success(let body): answer(PeerPageAnswer(contentType: "application/protobuf", body: body))
+                case .failure(let status): answer(.error(503, status.message))
+                }
+            }
         }
     }
 }

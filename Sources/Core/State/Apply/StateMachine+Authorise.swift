@@ -42,7 +42,7 @@ extension StateMachine {
         guard auth.isEnabled, let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
         // Users who may access everything, above all root, are not checked for a hundred thousand keys.
         if auth.allowsEverything(identity, access) { return }
-        for key in keys {
+        for (key, _) in keys.entries {
             kv.breather.step()
             try auth.check(identity, access, key: key)
         }

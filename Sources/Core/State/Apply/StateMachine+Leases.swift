@@ -25,14 +25,17 @@ extension StateMachine {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         let lease = LeaseID(request.id)
         try authoriseLeaseKeys(lease, .write, identity)
-        guard let keys = lessor.sortedKeys(of: lease, kv.breather) else { throw EtcdError.leaseNotFound }
-        if !keys.isEmpty {
-            let none: Bytes = []
-            kv.beginWrite()
-            for key in keys { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
-            attachLeases()
-            kv.endWrite()
-        }
+        guard lessor.contains(lease) else { throw EtcdError.leaseNotFound }
+        // Sorting is inside the transaction, where a long entry can rest.
+        kv.beginWrite()
+        var keys = Lessor.sorted(lessor.keys(of: lease) ?? KeySet(), kv.breather)
+        kv.makeRoom(forDeleting: keys.count)
+        let none: Bytes = []
+        for key in keys { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
+        // Half a million keys take milliseconds to let go of.
+        while keys.popLast() != nil { kv.breather.step() }
+        attachLeases()
+        kv.endWrite()
         lessor.remove(lease, into: &kv.batch)
         answer(isAwaited, &output)
         return .leaseRevoked(lease)

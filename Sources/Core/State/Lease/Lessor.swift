@@ -74,7 +74,7 @@ package struct Lessor {
         var isLive: Bool
         /// Whether the lease has its single entry in `checkpointTimes`.
         var isCheckpointScheduled = false
-        var keys: Set<Bytes>
+        var keys = KeySet()
     }
 
     /// The numbers since the start, for metrics.
@@ -103,7 +103,7 @@ package struct Lessor {
     private var records: [Record] = []
     private var free: [UInt32] = []
     /// The lease of each key that has one. The records contain the same keys.
-    private var leaseOfKey: [Bytes: Int64] = [:]
+    private var leaseOfKey = KeyTable<Int64>()
     /// On the leader, one valid entry for each lease, which is not later than its end or the next attempt to revoke it.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
@@ -143,16 +143,25 @@ package struct Lessor {
     }
 
     /// The keys that are deleted together with the lease, in byte order. The order decides their sub-revisions.
-    package func sortedKeys(of id: LeaseID, _ breather: Breather = Breather()) -> [Bytes]? {
-        guard let slot = slots[id.rawValue] else { return nil }
-        return records[Int(slot)].keys.sorted {
+    package func sortedKeys(of id: LeaseID) -> [Bytes]? { keys(of: id).map { Lessor.sorted($0) } }
+
+    /// This does not use the lessor, so others may while it rests, and any thread may do it.
+    package static func sorted(_ keys: KeySet, _ breather: Breather = Breather()) -> [Bytes] {
+        var list: [Bytes] = []
+        list.reserveCapacity(keys.count)
+        for (key, _) in keys.entries {
+            breather.step()
+            list.append(key)
+        }
+        list.sort {
             breather.step()
             return precedes($0, $1)
         }
+        return list
     }
 
     /// The keys that are deleted together with the lease, in any order and without a copy.
-    package func keys(of id: LeaseID) -> Set<Bytes>? {
+    package func keys(of id: LeaseID) -> KeySet? {
         slots[id.rawValue].map { records[Int($0)].keys }
     }
 
@@ -161,15 +170,15 @@ package struct Lessor {
         // In a store whose keys use no leases, this costs nothing.
         if id == .none && leaseOfKey.isEmpty { return }
         let owned = Bytes(key)
-        let previous = id == .none ? leaseOfKey.removeValue(forKey: owned) : leaseOfKey.updateValue(id.rawValue, forKey: owned)
+        let previous = id == .none ? leaseOfKey.remove(owned) : leaseOfKey.set(owned, id.rawValue)
         guard previous != id.rawValue else { return }
         if let previous, let slot = slots[previous] { records[Int(slot)].keys.remove(owned) }
-        if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.insert(owned) }
+        if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.set(owned, ()) }
     }
 
     /// All keys that have a lease, in byte order.
     var keysWithLeases: [(key: Bytes, lease: Int64)] {
-        leaseOfKey.map { ($0.key, $0.value) }.sorted { precedes($0.key, $1.key) }
+        leaseOfKey.entries.map { ($0.key, $0.value) }.sorted { precedes($0.key, $1.key) }
     }
 
     /// Whether any key has a lease.
@@ -203,13 +212,12 @@ package struct Lessor {
     }
 
     /// All leases, sorted by remaining time on the leader, and by id on other members.
-    package func all() -> [LeaseID] {
-        let live = records.filter(\.isLive)
-        let ordered =
-            isLeader
-            ? live.sorted { ($0.deadline, $0.id) < ($1.deadline, $1.id) }
-            : live.sorted { $0.id < $1.id }
-        return ordered.map { LeaseID($0.id) }
+    package func all() -> [LeaseID] { listing()() }
+
+    /// The same in two steps. The second is most of the work, and any thread may take it.
+    package func listing() -> @Sendable () -> [LeaseID] {
+        let live = records.indices.compactMap { records[$0].isLive ? (isLeader ? records[$0].deadline : 0, records[$0].id) : nil }
+        return { live.sorted { $0 < $1 }.map { LeaseID($0.1) } }
     }
 
     // MARK: the leader's clock
@@ -344,14 +352,12 @@ package struct Lessor {
             slot = reused
             let generation = records[Int(reused)].generation
             records[Int(reused)] = Record(
-                id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: generation, isLive: true,
-                keys: [])
+                id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: generation, isLive: true)
         } else {
             slot = UInt32(records.count)
             records.append(
                 Record(
-                    id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: 0, isLive: true,
-                    keys: []))
+                    id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: 0, isLive: true))
         }
         slots[id] = slot
         return slot

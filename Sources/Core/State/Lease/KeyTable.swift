@@ -1,0 +1,59 @@
+// A dictionary of keys that grows a little at a time. An ordinary one moves all its entries when it is full: with half a million keys that
+// is a third of a second, for which one unlucky put would hold the member. This one consists of small dictionaries, and splits one of them
+// for every few hundred keys that are added (linear hashing).
+//
+//     parts 0 1 2       a key is in part hash % 4, or hash % 2 while there is no such part yet; part 3 will be split off part 1
+
+import Foundations
+
+package struct KeyTable<Value: Sendable>: Sendable {
+    static var keysInPart: Int { 256 }
+
+    private(set) var parts: [[Bytes: Value]] = []
+    package private(set) var count = 0
+
+    package init() {}
+
+    package var isEmpty: Bool { count == 0 }
+    /// In any order.
+    package var entries: some Sequence<(key: Bytes, value: Value)> { parts.lazy.joined() }
+
+    subscript(key: Bytes) -> Value? { isEmpty ? nil : parts[place(of: key)][key] }
+
+    /// Returns the former value.
+    @discardableResult
+    mutating func set(_ key: Bytes, _ value: Value) -> Value? {
+        if count >= parts.count * Self.keysInPart { addPart() }
+        let former = parts[place(of: key)].updateValue(value, forKey: key)
+        if former == nil { count += 1 }
+        return former
+    }
+
+    @discardableResult
+    mutating func remove(_ key: Bytes) -> Value? {
+        guard !isEmpty, let former = parts[place(of: key)].removeValue(forKey: key) else { return nil }
+        count -= 1
+        if isEmpty && parts.count > 1 { parts = [] }
+        return former
+    }
+
+    /// The least power of two that is no less than the number of parts.
+    private var span: Int { 1 << (Int.bitWidth - (parts.count - 1).leadingZeroBitCount) }
+
+    private func place(of key: Bytes) -> Int {
+        if parts.count == 1 { return 0 }
+        let place = key.hashValue & (span - 1)
+        return place < parts.count ? place : place - span / 2
+    }
+
+    private mutating func addPart() {
+        parts.append([:])
+        guard parts.count > 1 else { return }
+        let source = parts.count - 1 - span / 2
+        let entries = parts[source]
+        for part in [source, parts.count - 1] { parts[part] = Dictionary(minimumCapacity: entries.count / 2) }
+        for (key, value) in entries { parts[place(of: key)][key] = value }
+    }
+}
+
+package typealias KeySet = KeyTable<Void>
