@@ -1,9 +1,9 @@
-// Keeps in touch with other members during long work that cannot be cut into slices, such as sorting the keys of a lease or sending a
-// million events to their watchers. Clients wait until it is done. Other members must not wait: they replace a leader that is silent for
+// Keeps in touch with other members during long work that cannot be cut into slices, such as checking a user's rights to all
+// keys of a lease. Clients wait until it is done. Other members must not wait: they replace a leader that is silent for
 // an election timeout, and a leader that hears nobody steps down. Work that goes through many keys therefore pauses now and then
 // (`Breather`) to receive messages, write entries to the log, and answer.
 //
-//     turn [ requests ][ consensus: apply  a million events ~~ breath ~~ breath ~~ breath ~~      ][ flush ]
+//     turn [ requests ][ consensus: apply  a million checks ~~ breath ~~ breath ~~ breath ~~      ][ flush ]
 //                                                                  |  peers' streams -> raft -> log -> peers' streams
 //
 // Such a pause touches only raft, the log and the peers' streams. All other results (a new leader, confirmed reads, a store to
@@ -73,27 +73,24 @@ extension Member {
 
     // MARK: Long turns
 
-    /// A turn that takes longer makes all others wait too long.
-    private static let longTurn: UInt64 = 100_000_000
-
     func watchTurns() {
         // In the turn that starts the member its data is opened, and no client waits yet.
         var isStarting = true
+        var long = LongTurns()
         loop.observeTurn = { [unowned self] took in
             let parts = turns.end(took)
             if isStarting {
                 isStarting = false
                 return
             }
-            // Turns of more than a second are always reported, shorter ones at most once in ten seconds.
-            guard took > Member.longTurn, took > 1_000_000_000 || loop.now &- longTurnTold > 10_000_000_000 else { return }
-            longTurnTold = loop.now
+            guard let untold = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(SlowRequest.shown($0.took))" }.joined(separator: ", ")
-            warn(
+            let tell = took > LongTurns.alarming ? warn : report
+            tell(
                 "all clients waited for one turn of the member's thread",
                 [
-                    ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(Member.longTurn)),
-                    ("what", what.isEmpty ? "many small things, or a wait for the processor" : what),
+                    ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(LongTurns.least)),
+                    ("what", what.isEmpty ? "many small things, or a wait for the processor" : what), ("long-turns-not-told", "\(untold)"),
                 ])
         }
     }

@@ -137,7 +137,6 @@ package final class Member {
     var lastBreath: UInt64 = 0
     var lastSignOfLife: UInt64 = 0
     var isBreathing = false
-    var longTurnTold: UInt64 = 0
     var held: HeldBreath?
     /// The entry that is being applied in slices.
     var longEntry: LongEntry?

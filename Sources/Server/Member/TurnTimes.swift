@@ -5,7 +5,7 @@ import Foundations
 
 struct TurnTimes {
     /// Shorter parts are not worth reporting.
-    static let partLeast: UInt64 = 10_000_000
+    static let partLeast: UInt64 = 2_000_000
     private static let partsMax = 8
 
     /// The number of turns in each bucket. The upper bounds are powers of two in milliseconds: 1, 2, 4 and so on. The last bucket
@@ -25,7 +25,8 @@ struct TurnTimes {
     }
 
     private mutating func add(_ what: String, _ took: UInt64) {
-        if parts.count < TurnTimes.partsMax { parts.append((what, took)) }
+        parts.append((what, took))
+        if parts.count > TurnTimes.partsMax { parts = parts.sorted { $0.took > $1.took }.dropLast() }
     }
 
     /// Returns what took long in the turn, longest first.
@@ -38,5 +39,27 @@ struct TurnTimes {
         let said = parts.sorted { $0.took > $1.took }
         parts = []
         return said
+    }
+}
+
+/// Decides which long turns are told, so that a busy machine does not fill the log.
+struct LongTurns {
+    static let least: UInt64 = 10_000_000
+    /// From here on heartbeats are late, which is worth a warning.
+    static let alarming: UInt64 = 100_000_000
+
+    private var told: (at: UInt64, took: UInt64) = (0, 0)
+    private var untold = 0
+
+    /// One in ten seconds is told, each that is twice as long as that one, and each of more than a second. Returns how many were left
+    /// out before it; nil when this one is not to be told.
+    mutating func note(_ took: UInt64, now: UInt64) -> Int? {
+        guard took > LongTurns.least else { return nil }
+        guard took > min(2 * told.took, 1_000_000_000) || now &- told.at > 10_000_000_000 else {
+            untold += 1
+            return nil
+        }
+        defer { (told, untold) = ((now, took), 0) }
+        return untold
     }
 }
