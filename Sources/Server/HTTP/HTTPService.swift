@@ -28,8 +28,8 @@ package final class HTTPService {
     private let settings: Settings
     /// Pages for operators. Their answers allow no other origin, so scripts of web pages cannot read them.
     package var operators: OperatorPages?
-    /// Returns the text of /metrics.
-    package var metrics: () -> String = { "" }
+    /// Makes the text of /metrics.
+    package var metrics: (_ done: @escaping (String) -> Void) -> Void = { $0("") }
     /// Called with the result of each check: the page, the check, and whether it passed.
     package var checked: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
     package private(set) var healthSuccesses: UInt64 = 0
@@ -83,7 +83,7 @@ package final class HTTPService {
         switch path {
         case "/version": return done(get { .json(api.versions) })
         case "/metrics":
-            return done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], metrics()))
+            return metrics { done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0)) }
         case "/debug/vars": return done(get { variables() })
         case "/health":
             guard request.method == "GET" else { return done(.methodNotAllowed()) }

@@ -20,6 +20,8 @@ final class MetricsFeed {
     private var ok: [Counter] = []
     private var labels: [[String]] = []
     private var isStream: [Bool] = []
+    private lazy var writer = Worker(name: "metrics")
+    private var pagesWaiting = 0
     /// The number of clients by the authority that issued their certificates: those of the last day, and those connected now.
     var clientCertificates: () -> [String: (recent: Int, open: Int)] = { [:] }
     /// Records of the access log that were not written.
@@ -93,16 +95,29 @@ final class MetricsFeed {
         "/grpc.health.v1.Health/Watch",
     ]
 
-    /// Returns the page in Prometheus' text format.
-    func page() -> String {
+    /// Makes the page in Prometheus' text format. Its thousands of lines, and a look at the process, take milliseconds of another thread.
+    func page(_ done: @escaping (String) -> Void) {
         refresh()
+        let metrics = metrics
         metrics.scrapesInFlight.add(1)
-        defer {
-            metrics.scrapesInFlight.add(-1)
-            metrics.scrapes("200").increment()
+        let write: @Sendable () -> String = {
+            defer {
+                metrics.scrapesInFlight.add(-1)
+                metrics.scrapes("200").increment()
+            }
+            return String(decoding: metrics.registry.exposition(), as: UTF8.self)
         }
-        return String(decoding: metrics.registry.exposition(), as: UTF8.self)
+        // Who asks faster than that pays with their own share of the turns, so that nothing piles up.
+        guard pagesWaiting < MetricsFeed.pagesWaitingMax else { return done(write()) }
+        pagesWaiting += 1
+        writer.run(server.loop, write) { [weak self] text in
+            guard let self else { return }
+            pagesWaiting -= 1
+            done(text)
+        }
     }
+
+    private static let pagesWaitingMax = 8
 
     /// Counts one check of `/livez` or `/readyz`.
     func checked(_ type: String, _ name: String, _ ok: Bool) {

@@ -459,7 +459,7 @@ final class RunningServer {
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
         let feed = MetricsFeed(configuration, api, streams: Set(api.streams.keys), logger)
         self.feed = feed
-        http.metrics = { [unowned feed] in feed.page() }
+        http.metrics = { [unowned feed] in feed.page($0) }
         http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
         feed.lostAccesses = { [accessLog] in accessLog?.lostCount ?? 0 }
         feed.clientCertificates = { [operators] in operators.counts }
