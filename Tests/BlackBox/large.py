@@ -196,6 +196,19 @@ def main():
             ours, theirs = (gateway(server, "txn", **reads(EVERYTHING, more)) for server in servers)
             check(ours == theirs, "the same transaction in JSON", (str(ours)[:300], str(theirs)[:300]))
 
+        # What it lists is read when its own changes have long been made, and others after them.
+        some = dict(key=b"k/4", range_end=b"k/c")
+        writes = [
+            {"request_range": everything}, {"request_put": dict(key=b"k/0", value=b"new")}, {"request_range": everything},
+            {"request_delete_range": dict(some, prev_kv=True)}, {"request_range": dict(everything, sort_order=DESCEND)},
+            {"request_put": dict(key=b"k/1", value=b"last", prev_kv=True)}]
+        exist = dict(everything, result="GREATER", target="VERSION", version=0)
+        ours, theirs = (client.body("Txn", compare=[exist], success=writes) for client in clients)
+        check(ours == theirs, "the same %d bytes for a transaction that writes" % len(theirs), (len(ours), ours[:200], theirs[:200]))
+        ours, theirs = (client.body("DeleteRange", key=b"k/c", range_end=b"k0", prev_kv=True) for client in clients)
+        check(ours == theirs, "the same %d bytes of deleted pairs" % len(theirs), (len(ours), ours[:200], theirs[:200]))
+        fill(clients, methods, arguments.seed + 1, arguments.megabytes)
+
         ours, theirs = (watched_deletions(client, 20_000) for client in clients)
         check(ours[0] == theirs[0], "watchers are told of the same deletions", {number: len(events) for number, events in ours[0].items()})
         check(ours[1] == theirs[1], "in as many messages", (ours[1], theirs[1]))

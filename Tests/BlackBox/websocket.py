@@ -38,8 +38,8 @@ def frame(opcode, payload, final=True, mask=True):
 class Socket:
     """A client's end."""
 
-    def __init__(self, port, path, *headers, version="13", method="GET", key=None, early=b""):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=20)
+    def __init__(self, port, path, *headers, version="13", method="GET", key=None, early=b"", host="127.0.0.1"):
+        self.socket = socket.create_connection((host, port), timeout=20)
         key = key if key is not None else base64.b64encode(os.urandom(16)).decode()
         lines = ["%s %s HTTP/1.1" % (method, path), "Host: localhost", "Upgrade: websocket", "Connection: keep-alive, Upgrade",
                  "Sec-WebSocket-Key: " + key, "Sec-WebSocket-Version: " + version] + list(headers)
@@ -70,12 +70,28 @@ class Socket:
         taken, self.bytes = self.bytes[:count], self.bytes[count:]
         return taken
 
-    def receive(self):
+    def next_frame(self):
+        """Its first byte, and its payload."""
         first, second = self.take(2)
-        check(first & 0xf0 == 0x80 and second < 128, "the server's frames are whole and not masked")
+        check(second < 128, "the server's frames are not masked")
         length = struct.unpack(">H", self.take(2))[0] if second == 126 else (
             struct.unpack(">Q", self.take(8))[0] if second == 127 else second)
-        return first & 15, self.take(length)
+        return first, self.take(length)
+
+    def receive(self):
+        first, payload = self.next_frame()
+        check(first & 0xf0 == 0x80, "a small message is one frame")
+        return first & 15, payload
+
+    def receive_message(self):
+        """A text of any size."""
+        parts = []
+        while True:
+            first, payload = self.next_frame()
+            check(first & 0x7f == (0 if parts else TEXT), "a text is continued until its last frame", first)
+            parts.append(payload)
+            if first & 0x80:
+                return b"".join(parts)
 
     def expect_json(self):
         opcode, payload = self.receive()

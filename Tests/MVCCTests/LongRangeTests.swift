@@ -51,43 +51,8 @@ extension StoreRun {
         #expect(bytes == whole, comment)
     }
 
-    /// A transaction that only reads, at once and in pieces.
-    mutating func readOnlyTxn() throws {
-        let compare = Compare(result: .greater, target: .version, key: key(), targetUnion: .version(0))
-        let request = TxnRequest(compare: [compare], success: reads(depth: 1), failure: reads(depth: 1)).encoded()
-        let comment: Comment = "seed \(seed) revision \(model.current)"
-        var whole: [UInt8] = []
-        let weight = Int.random(in: 1...3_000, using: &random)
-        do throws(KeyValueError) { _ = try store.readOnlyTxn(request.rawSpan, into: &whole) } catch {
-            #expect(throws: error, comment) { try store.openReadOnlyTxn(request.rawSpan, weightMax: weight) }
-            return
-        }
-        let answer = try store.openReadOnlyTxn(request.rawSpan, weightMax: weight)
-        var bytes: [UInt8] = []
-        try take(answer, &bytes)
-        #expect(bytes == whole, comment)
-    }
-
-    private mutating func reads(depth: Int) -> [RequestOp] {
-        (0..<Int.random(in: 0...3, using: &random)).map { _ in
-            if depth < 3, random.chance(1, in: 4) {
-                return RequestOp(request: .requestTxn(TxnRequest(success: reads(depth: depth + 1))))
-            }
-            let (key, options) = (key(), options())
-            // Most of them can be read.
-            let revision = expectedError(options.revision) == nil || random.chance(1, in: 10) ? options.revision : 0
-            let order: RangeRequest.SortOrder = options.order == .none ? .none : options.order == .ascend ? .ascend : .descend
-            return RequestOp(
-                request: .requestRange(
-                    RangeRequest(
-                        key: key, rangeEnd: end(key), limit: options.limit, revision: revision, sortOrder: order,
-                        sortTarget: [.key, .mod, .value].randomElement(using: &random)!, keysOnly: options.keysOnly,
-                        countOnly: options.countOnly, minModRevision: options.minModRevision)))
-        }
-    }
-
     /// Finds pieces of an answer and reads them later, as the server does.
-    private mutating func take(_ answer: AnswerRest, _ bytes: inout [UInt8]) throws {
+    mutating func take(_ answer: AnswerRest, _ bytes: inout [UInt8]) throws {
         while try !answer.measure(store) { liveOn() }
         let size = bytes.count + answer.bytesLeft
         while !answer.isFinished {
@@ -98,7 +63,7 @@ extension StoreRun {
         #expect(bytes.count == size, "seed \(seed)")
     }
 
-    private mutating func liveOn() {
+    mutating func liveOn() {
         if random.chance(1, in: 2) { write() }
         if random.chance(1, in: 6) { compact() }
         if random.chance(1, in: 4) { store.compactionStep(budget: 5) }
@@ -176,6 +141,20 @@ extension StoreRun {
                 store.endWrite()
             }
         }
+    }
+
+    /// Only the best are kept for a small limit. Values and versions are the same for many keys.
+    @Test(arguments: [RangeOptions.Target.key, .version, .mod, .value], [RangeOptions.Order.ascend, .descend])
+    func `with a limit, a sorted answer is the beginning of the one without`(target: RangeOptions.Target, order: RangeOptions.Order) throws
+    {
+        let store = try filled(InMemoryStore(), keys: 300) { $0 * 7 % 50 }
+        var options = RangeOptions()
+        (options.target, options.order, options.minModRevision) = (target, order, 5)
+        var (whole, first) = ([UInt8](), [UInt8]())
+        _ = try store.range(all.rawSpan, end.rawSpan, options, into: &whole)
+        options.limit = 40
+        let result = try store.range(all.rawSpan, end.rawSpan, options, into: &first)
+        #expect(result.pairs == 40 && result.more && result.count == 300 && whole.starts(with: first))
     }
 
     @Test func `a compaction waits for what is being read, and for nothing else`() throws {

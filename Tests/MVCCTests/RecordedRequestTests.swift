@@ -142,8 +142,8 @@ struct StoreServer {
         if view.key.isEmpty { throw Refusal(text: "etcdserver: key is not provided") }
         store.beginWrite()
         var previous: [UInt8] = []
-        let count = store.deleteRange(
-            view.key, view.rangeEnd, previousField: view.prevKv ? 0x1a : nil, previous: &previous)
+        if view.prevKv { _ = store.listPrevious(view.key, view.rangeEnd, field: 0x1a, into: &previous) }
+        let count = store.deleteRange(view.key, view.rangeEnd)
         store.endWrite()
         body += DeleteRangeResponse(deleted: Int64(count)).encoded() + previous
     }

@@ -44,6 +44,12 @@ struct StoreRun {
 
     mutating func key() -> [UInt8] { keys.randomElement(using: &random)! }
 
+    /// Some begin alike, for longer than sorting keeps of them.
+    mutating func value() -> [UInt8] {
+        let common = [UInt8](repeating: 0x42, count: random.chance(1, in: 3) ? 28 : 0)
+        return common + (0..<Int.random(in: 0...20, using: &random)).map { _ in [0, 0x41, 0x42, 0x43].randomElement(using: &random)! }
+    }
+
     mutating func end(_ key: [UInt8]) -> [UInt8] {
         switch Int.random(in: 0..<6, using: &random) {
         case 0: [0]
@@ -108,9 +114,7 @@ struct StoreRun {
         for _ in 0..<Int.random(in: 1...4, using: &random) {
             let key = key()
             if random.chance(3, in: 4) {
-                let value = (0..<Int.random(in: 0...20, using: &random)).map { _ in
-                    UInt8.random(in: 0x41...0x44, using: &random)
-                }
+                let value = value()
                 let lease: Int64 = random.chance(1, in: 4) ? Int64.random(in: -2...9, using: &random) : 0
                 let before = model.get(key, nil)
                 switch Int.random(in: 0..<6, using: &random) {
@@ -140,7 +144,8 @@ struct StoreRun {
             } else {
                 let end = random.chance(1, in: 2) ? [] : end(key)
                 var previous: [UInt8] = []
-                let count = store.deleteRange(key.rawSpan, end.rawSpan, previousField: 0x12, previous: &previous)
+                #expect(store.listPrevious(key.rawSpan, end.rawSpan, field: 0x12, into: &previous) == nil, "seed \(seed)")
+                let count = store.deleteRange(key.rawSpan, end.rawSpan)
                 let doomed = model.delete(key, end, sub: sub)
                 #expect(Pair.list(previous) == doomed, "seed \(seed)")
                 #expect(count == doomed.count, "seed \(seed)")

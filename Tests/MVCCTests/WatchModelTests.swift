@@ -66,6 +66,45 @@ import Wire
         #expect(counts == [1000, 1000, 500])
     }
 
+    /// `isLive`: it watches while the keys are deleted, and does not begin in the past.
+    @Test(arguments: [true, false])
+    func `events of a large revision stay in the store, and no compaction takes them before they are read`(isLive: Bool) throws {
+        let disk = InMemoryStore()
+        let (store, hub, sink) = (try KeyValueStore(disk), WatchHub(seed: 1), TestSink())
+        func keep() {
+            disk.submit(store.takeBatch())
+            store.batchCommitted(disk.committedBatch)
+        }
+        sink.room[9] = .max
+        store.beginWrite()
+        for i in 0..<5_000 { store.put(Array("k\(10_000 + i)".utf8).rawSpan, Array("\(i)".utf8).rawSpan, lease: 0) }
+        store.endWrite()
+        var request = everything(from: store.currentRevision + 1)
+        request.previousPairs = true
+        if isLive { _ = try hub.create(request, on: hub.open(tag: 9), store) }
+        store.beginWrite()
+        _ = store.deleteRange(request.key.rawSpan, request.end.rawSpan)
+        store.endWrite()
+        hub.notify(store, sink)
+        if !isLive { _ = try hub.create(request, on: hub.open(tag: 9), store) }
+        var slices = 0
+        while hub.isTelling || hub.hasLagging {
+            if isLive { hub.tellMore(store, sink) } else { hub.catchUp(store, sink) }
+            slices += 1
+        }
+        #expect(slices > 3 && hub.eventsDelivered == 5_000)
+
+        try store.compact(store.currentRevision)
+        while !store.compactionStep(budget: 1_000), !store.isCompactionHeld { keep() }
+        keep()
+        do {
+            guard case .stored(let stored) = sink.taken.removeFirst().content else { return _ = Issue.record("they were encoded at once") }
+            let events = try WatchResponse(decoding: stored.whole(store).bytes).events
+            #expect(events.map { $0.prevKv?.value } == (0..<5_000).map { Array("\($0)".utf8) })
+        }
+        #expect(sink.taken.isEmpty && !store.isCompactionHeld)
+    }
+
     @Test func `a watcher behind many others is not forgotten`() throws {
         let store = try store(3000)
         let hub = WatchHub(seed: 1)
@@ -97,6 +136,7 @@ import Wire
         for i in written { store.put(Array("key/\(i)".utf8).rawSpan, [UInt8]().rawSpan, lease: 0) }
         store.endWrite()
         hub.notify(store, sink)
+        while hub.isTelling { hub.tellMore(store, sink) }
         // A watcher with an end gets the longer keys that begin like its own, too.
         var wanted: Set<Int64> = []
         for i in written {
@@ -152,6 +192,8 @@ struct WatchRun {
         base = try StoreRun(seed: seed)
         hub = WatchHub(seed: seed)
         hub.messageBytesMax = 120
+        // So that two or three changes are a large revision, and two watchers are very many.
+        if seed % 2 == 1 || seed % 20 == 10 { hub.sliceWeight = Int.random(in: 200...1_200, using: &base.random) }
     }
 
     mutating func chance(_ n: Int, in m: Int) -> Bool { base.random.chance(n, in: m) }
@@ -181,17 +223,18 @@ struct WatchRun {
     mutating func write() {
         base.write()
         hub.notify(base.store, sink)
+        while hub.isTelling { hub.tellMore(base.store, sink) }
         // Live deliveries carry the revision of their events.
         for delivery in sink.taken {
             if case .events = delivery.content { #expect(delivery.revision == base.model.current, "seed \(seed)") }
         }
     }
 
-    /// Tells it in two steps, with others in between, and before anybody writes again.
+    /// Tells it in steps, with others in between, and before anybody writes again.
     mutating func writeMuch() {
         base.write()
-        var news = hub.makeNews(base.store)
-        repeat {
+        hub.notify(base.store, sink)
+        while hub.isTelling {
             receive()
             switch number(0...9) {
             case 0: create()
@@ -200,10 +243,15 @@ struct WatchRun {
             case 3: progress()
             case 4: catchUp(budget: number(1...30))
             case 5: makeRoom()
+            case 6:
+                base.disk.submit(base.store.takeBatch())
+                base.disk.commit()
+                base.store.batchCommitted(base.disk.committedBatch)
             default: break
             }
             receive()
-        } while hub.deliver(&news, sink)
+            hub.tellMore(base.store, sink)
+        }
     }
 
     mutating func stream() -> UInt64 {
@@ -323,6 +371,9 @@ struct WatchRun {
                 continue
             case .events(let block, let cuts):
                 check(block, cuts, &expectation, delivery, name)
+            case .stored(let events):
+                guard let block = try? events.whole(base.store) else { return _ = Issue.record("events were lost: \(name)") }
+                check(block, events.ends.dropLast(), &expectation, delivery, name)
             }
             all[delivery.watchID] = expectation
             expectations[delivery.stream] = all

@@ -14,7 +14,7 @@ import Wire
 @Suite struct LongEntryTests {
     enum Way: CaseIterable { case delete, txn, lease, txnWithRange }
 
-    private static let keys = LongEntry.keysMin + 1_000
+    private static let keys = LongEntry.keysMin + 3_000
 
     /// A member with many keys, and the call that deletes them all.
     private func filled(_ loop: EventLoop, _ way: Way) throws -> LoopbackMember {
@@ -86,7 +86,7 @@ import Wire
         var (slicesAfter, told, applied, stored) = (0, Set<UInt64>(), LogIndex(0), LogIndex(0))
         loop.atEndOfTurn {
             let member = one.member
-            guard member.longEntry != nil else { return }
+            guard member.longEntry != nil || hub.isTelling else { return }
             told.insert(hub.eventsDelivered)
             guard count(member) == 0 else { return }
             slicesAfter += 1
@@ -96,7 +96,7 @@ import Wire
             member.whenStored { stored = StateMachine.appliedIndex(in: member.store.view()) }
         }
         func stopWhenStored() {
-            if stored > 0 || applied == 0 && one.member.longEntry == nil { return loop.stop() }
+            if stored > 0 || applied == 0 && one.member.unapplied == nil { return loop.stop() }
             loop.schedule(after: 1_000_000, stopWhenStored)
         }
         one.run(stopWhenStored)

@@ -2,7 +2,7 @@
 // how the work is divided: short runs are sorted first, then neighbours are merged until one run is left.
 
 package struct SlicedSort<Element> {
-    private static var runCount: Int { 512 }
+    private static var runCount: Int { 64 }
 
     package private(set) var elements: [Element]
     /// What one round of merging has made so far.

@@ -39,8 +39,8 @@ package enum WebSocket {
     package static func isKey(_ key: String) -> Bool { Base64.decode(key.utf8)?.count == 16 }
 
     /// Appends a frame without a mask.
-    package static func append(_ opcode: Opcode, _ payload: [UInt8], to bytes: inout [UInt8]) {
-        bytes.append(0x80 | opcode.rawValue)
+    package static func append(_ opcode: Opcode, _ payload: [UInt8], isFinal: Bool = true, to bytes: inout [UInt8]) {
+        bytes.append((isFinal ? 0x80 : 0) | opcode.rawValue)
         switch payload.count {
         case ...125: bytes.append(UInt8(payload.count))
         case ...0xffff: bytes += [126, UInt8(payload.count >> 8), UInt8(payload.count & 0xff)]

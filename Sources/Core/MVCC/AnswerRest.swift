@@ -1,17 +1,17 @@
-// The rest of an answer that is too large for one turn: of a range, or of a transaction that only reads. A message begins with its length,
+// The rest of an answer that is too large for one turn: of a range, a deletion or a transaction. A message begins with its length,
 // so the rest is first measured, which needs only the index, and then found and read piece by piece:
 //
 //     range(weightMax:) -> first pairs | measure ... measure | find, read ... find, read -> pairs, `more`, `count`
 //
-// No pair of it is kept here, so the answer may be of any size. All of it is at one revision.
+// No pair of it is kept here, so the answer may be of any size. Later changes are not seen.
 
 import Foundations
 
 package final class AnswerRest {
     private enum Part {
         case text([UInt8])
-        /// The pairs of a range, with its `more` and `count`.
-        case range(RangeCursor)
+        /// Pairs as fields with this tag. Without one they are those of a range, followed by its `more` and `count`.
+        case range(RangeCursor, tag: UInt8?)
         /// The messages around what follows, by their tags, up to `end`. Their lengths are not known yet.
         case begin([UInt8])
         case end
@@ -32,21 +32,23 @@ package final class AnswerRest {
 
     init() {}
 
-    package convenience init(_ cursor: RangeCursor) {
-        self.init()
-        add(cursor)
-    }
+    init(pairs cursor: RangeCursor, field tag: UInt8) { parts = [.range(cursor, tag: tag)] }
+
+    package init(_ cursor: RangeCursor) { parts = [.range(cursor, tag: nil)] }
+
+    /// Whether it must be measured even for somebody who does not need the length of the whole.
+    package var hasInnerLengths: Bool { parts.count > 1 }
 
     /// The lowest revision that compactions must keep for it; nil when it needs none.
     package var revision: Int64? {
-        parts.lazy.compactMap { if case .range(let cursor) = $0 { cursor.revision } else { nil } }.min()
+        parts.lazy.compactMap { if case .range(let cursor, _) = $0 { cursor.revision } else { nil } }.min()
     }
 
     package var isFinished: Bool { next == parts.count }
 
     // MARK: Making
 
-    func add(_ cursor: RangeCursor) { parts.append(.range(cursor)) }
+    func add(_ inner: AnswerRest) { parts += inner.parts }
 
     func add(_ text: [UInt8]) { if !text.isEmpty { parts.append(.text(text)) } }
 
@@ -59,7 +61,7 @@ package final class AnswerRest {
     /// Measures another part. True when the whole answer is measured.
     package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
         while sizes.count < parts.count {
-            guard case .range(var cursor) = parts[sizes.count] else {
+            guard case .range(var cursor, let tag) = parts[sizes.count] else {
                 sizes.append(0)
                 continue
             }
@@ -70,9 +72,11 @@ package final class AnswerRest {
             guard ahead.isFinished else { return false }
             self.ahead = nil
             cursor.learn(from: ahead)
-            parts[sizes.count] = .range(cursor)
-            sizes.append(bytesLeft + AnswerRest.tail(ahead).count)
+            parts[sizes.count] = .range(cursor, tag: tag)
+            sizes.append(bytesLeft + AnswerRest.tail(ahead, tag).count)
             bytesLeft = 0
+            // A transaction may have a hundred ranges.
+            if sizes.count < parts.count { return false }
         }
         bytesLeft = writeLengths()
         return true
@@ -105,7 +109,8 @@ package final class AnswerRest {
         return open[0].size
     }
 
-    private static func tail(_ cursor: RangeCursor) -> [UInt8] {
+    private static func tail(_ cursor: RangeCursor, _ tag: UInt8?) -> [UInt8] {
+        guard tag == nil else { return [] }
         var tail: [UInt8] = []
         FieldWriter.number(0x18, cursor.more ? 1 : 0, &tail)
         FieldWriter.number(0x20, cursor.count, &tail)
@@ -117,16 +122,16 @@ package final class AnswerRest {
     /// Finds the next piece. This object must live until it is read.
     package func find(_ store: KeyValueStore, weightMax: Int) throws(KeyValueError) -> FoundPairs {
         let before = texts()
-        guard next < parts.count, case .range(var cursor) = parts[next] else {
+        guard next < parts.count, case .range(var cursor, let tag) = parts[next] else {
             var pairs = FoundPairs()
             pairs.addReady(before)
             return pairs
         }
-        var pairs = try store.find(&cursor, after: before, weightMax: weightMax)
-        parts[next] = .range(cursor)
+        var pairs = try store.find(&cursor, field: tag ?? FoundPairs.rangeTag, after: before, weightMax: weightMax)
+        parts[next] = .range(cursor, tag: tag)
         if cursor.isFinished {
             next += 1
-            pairs.addReady(AnswerRest.tail(cursor) + texts())
+            pairs.addReady(AnswerRest.tail(cursor, tag) + texts())
         }
         return pairs
     }

@@ -7,9 +7,10 @@ import Foundations
 
 package struct FoundPairs: Sendable {
     /// That of `kvs` in the answer of a range.
-    static let tag: UInt8 = 0x12
+    static let rangeTag: UInt8 = 0x12
 
-    private let keysOnly: Bool
+    private let tag: UInt8
+    private var keysOnly: Bool
     private var revisions: [UInt8] = []
     /// What is ready for the answer, in its place between the revisions.
     private var ready: [UInt8] = []
@@ -17,7 +18,27 @@ package struct FoundPairs: Sendable {
     /// Roughly how many bytes they take in the answer.
     private var bytesCount = 0
 
-    init(_ options: RangeOptions = RangeOptions()) { keysOnly = options.keysOnly }
+    package init() { self.init(RangeOptions(), field: FoundPairs.rangeTag) }
+
+    init(_ options: RangeOptions, field tag: UInt8) {
+        keysOnly = options.keysOnly
+        self.tag = tag
+    }
+
+    /// Keeps the memory for another answer.
+    mutating func reset(_ options: RangeOptions) {
+        (keysOnly, bytesCount) = (options.keysOnly, 0)
+        revisions.removeAll(keepingCapacity: true)
+        guard !places.isEmpty else { return }
+        ready.removeAll(keepingCapacity: true)
+        places.removeAll(keepingCapacity: true)
+    }
+
+    /// For a pair that the store does not have yet.
+    mutating func add(stored: RawSpan) {
+        let (tag, keysOnly) = (tag, keysOnly)
+        addReady { if keysOnly { FieldWriter.pairWithoutValue(tag, stored, &$0) } else { FieldWriter.bytes(tag, stored, &$0) } }
+    }
 
     mutating func add(_ version: KeyVersion) {
         RevisionKey.append(version.revision, isTombstone: false, to: &revisions)
@@ -50,8 +71,8 @@ package struct FoundPairs: Sendable {
         var missing = 0
         view.get(.key, each: RevisionKey.putCount, of: revisions.rawSpan.extracting(range)) {
             guard let stored = $0 else { return missing += 1 }
-            if keysOnly { return FieldWriter.pairWithoutValue(FoundPairs.tag, stored, &bytes) }
-            FieldWriter.bytes(FoundPairs.tag, stored, &bytes)
+            if keysOnly { return FieldWriter.pairWithoutValue(tag, stored, &bytes) }
+            FieldWriter.bytes(tag, stored, &bytes)
         }
         invariant(missing == 0, "\(missing) revisions are in the index, so they are in the store")
     }
@@ -60,16 +81,16 @@ package struct FoundPairs: Sendable {
 extension KeyValueStore {
     /// Finds the next pairs until `weightMax` is reached. Call this until the cursor is finished. It must live until the pairs are read,
     /// because it keeps compactions from them.
-    func find(_ cursor: inout RangeCursor, after text: [UInt8], weightMax: Int) throws(KeyValueError) -> FoundPairs {
+    func find(_ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int) throws(KeyValueError) -> FoundPairs {
         try cursor.check(self)
         let options = cursor.options
-        var pairs = FoundPairs(options)
+        var pairs = FoundPairs(options, field: tag)
         pairs.addReady(text)
         let firstPending = firstPending
         var weightLeft = weightMax
         cursor.advance(self, stepsMax: 10_000) { version in
             if version.revision >= firstPending {
-                pairs.addReady { append(version, options, FoundPairs.tag, &$0) }
+                withStored(version.revision) { pairs.add(stored: $0) }
             } else {
                 pairs.add(version)
             }

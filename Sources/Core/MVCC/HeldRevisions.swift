@@ -21,13 +21,23 @@ final class HeldRevisions {
 /// Holds a revision for as long as this object lives. Only the thread that owns the store may use it.
 final class RevisionHold {
     let revision: Int64
+    /// How many changes of the next revision the reader sees, because it is a part of that transaction.
+    let changes: Int
     let held: HeldRevisions
 
-    init(_ revision: Int64, _ held: HeldRevisions) {
+    init(_ revision: Int64, changes: Int = 0, _ held: HeldRevisions) {
+        self.changes = changes
         self.revision = revision
         self.held = held
         held.add(revision)
     }
 
     deinit { held.remove(revision) }
+}
+
+extension KeyValueStore {
+    /// Holds what a read at `main` sees at this moment; .max for now, which may be the middle of a transaction.
+    func hold(_ main: Int64) -> RevisionHold {
+        RevisionHold(min(main, currentRevision), changes: main == .max && isInside ? changes.count : 0, held)
+    }
 }

@@ -103,17 +103,28 @@ struct KeyEntries {
     @inline(__always)
     func version(_ ref: Ref, at main: Int64) -> KeyVersion? {
         if Int64(bitPattern: arena.load64(ref, 8)) <= main { return latest(ref) }
-        return olderVersion(ref, at: main)
+        return olderVersion(ref, before: Revision(main: main + 1))
     }
 
-    private func olderVersion(_ ref: Ref, at main: Int64) -> KeyVersion? {
+    /// The same after the first `changes` of the following revision, as a read in the middle of that transaction saw it.
+    @inline(__always)
+    func version(_ ref: Ref, at main: Int64, changes: Int) -> KeyVersion? {
+        changes == 0 ? version(ref, at: main) : version(ref, before: Revision(main: main + 1, sub: Int64(changes)))
+    }
+
+    private func version(_ ref: Ref, before revision: Revision) -> KeyVersion? {
+        let newest = latest(ref)
+        return newest.revision < revision ? newest : olderVersion(ref, before: revision)
+    }
+
+    private func olderVersion(_ ref: Ref, before revision: Revision) -> KeyVersion? {
         let count = historyCount(ref)
         guard count > 0 else { return nil }
         var low = 0
         var high = count
         while low < high {
             let middle = (low + high) / 2
-            if historyItem(ref, middle).revision.main <= main { low = middle + 1 } else { high = middle }
+            if historyItem(ref, middle).revision < revision { low = middle + 1 } else { high = middle }
         }
         return low == 0 ? nil : historyItem(ref, low - 1)
     }

@@ -44,7 +44,7 @@ extension KeyValueStore {
         return HashJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
     }
 
-    /// Continues with about `budget` records. Nil while there is more to do. If a compaction happens in between, the hash starts
+    /// Continues with about `budget` small records. Nil while there is more to do. If a compaction happens in between, the hash starts
     /// again, or fails when its revision is gone.
     package func hashStep(_ job: inout HashJob, budget: Int) throws(KeyValueError) -> StoreHash? {
         if job.compacted != compactedRevision && !job.isForCompaction {
@@ -58,11 +58,11 @@ extension KeyValueStore {
         var crc = job.crc
         var stoppedAt: [UInt8]?
         scanRecords(from: job.position, to: RevisionKey.encode(Revision(main: job.revision + 1))) { key, stored in
-            if left == 0 {
+            if left <= 0 {
                 stoppedAt = [UInt8](key)
                 return false
             }
-            left -= 1
+            left -= 1 + stored.byteCount >> 9
             if isHashed(key, stored, compacted: compacted, keepAt: keepAt) {
                 crc.update(key)
                 crc.update(stored)

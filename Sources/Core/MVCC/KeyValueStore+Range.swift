@@ -37,6 +37,9 @@ package struct RangeOptions: Sendable, Equatable {
     /// Whether the result is in the order of the keys anyway.
     var keepsKeyOrder: Bool { target == .key && order != .descend }
 
+    /// Whether every key of the range may have to be looked at, whatever the limit.
+    package var visitsAll: Bool { revision > 0 || filters || !keepsKeyOrder }
+
     func accepts(create: Int64, mod: Int64) -> Bool {
         if maxModRevision != 0 && mod > maxModRevision { return false }
         if minModRevision != 0 && mod < minModRevision { return false }
@@ -54,6 +57,12 @@ package struct RangeResult {
     package var pairs = 0
     /// The remaining answer, when the requested weight was reached. It also supplies `count` and `more`.
     package var rest: RangeRest?
+
+    /// Appends what follows the pairs in the answer.
+    package func appendCounts(to bytes: inout [UInt8]) {
+        FieldWriter.number(0x18, more ? 1 : 0, &bytes)
+        FieldWriter.number(0x20, count, &bytes)
+    }
 }
 
 /// A class, so that results without a cursor stay small.
@@ -67,7 +76,8 @@ extension RangeOptions {
     @inline(__always)
     func weight(_ version: KeyVersion) -> Int {
         if keysOnly { return 512 }
-        return 256 + (version.storedBytes == 0 ? 1 << 16 : Int(version.storedBytes))
+        // The index does not know the size of a large pair. It is between 64 KiB and the limit for requests.
+        return 256 + (version.storedBytes == 0 ? 1 << 18 : Int(version.storedBytes))
     }
 }
 
@@ -88,7 +98,7 @@ extension KeyValueStore {
 
     /// Appends the pairs of a range as fields with `tag` (0x12 for the kvs of a RangeResponse). `end`: empty for a single key, one
     /// zero byte for everything from the key on, otherwise the first key after the range. An answer heavier than `weightMax` is
-    /// cut.
+    /// cut; with 0 all of its pairs are left for later.
     package func range(
         _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, field tag: UInt8 = 0x12, weightMax: Int = .max,
         into bytes: inout [UInt8]
@@ -98,10 +108,27 @@ extension KeyValueStore {
         // Inside a transaction, naming the current revision means the state before the transaction.
         let main = options.revision > 0 && (options.revision < currentRevision || isWriting) ? options.revision : newest
         if options.countOnly { return counted(key, end, at: main, options, weightMax) }
+        if weightMax == 0 { return RangeResult(rest: RangeRest(postponed(key, end, at: main, options))) }
         if end.byteCount == 0 { return one(key, at: main, options, tag, &bytes) }
-        invariant(weightMax == .max || !isInside, "ranges inside a transaction are not cut")
         if options.keepsKeyOrder && !options.filters { return inOrder(key, end, at: main, options, tag, weightMax, &bytes) }
         return sorted(key, end, at: main, options, tag, weightMax, &bytes)
+    }
+
+    /// Appends the pairs that a change of these keys is about to replace, and returns what is left of them.
+    package func listPrevious(
+        _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
+    ) -> AnswerRest? {
+        if weightMax == 0 { return AnswerRest(pairs: postponed(key, end, at: newest, RangeOptions()), field: tag) }
+        let result =
+            end.byteCount == 0
+            ? one(key, at: newest, RangeOptions(), tag, &bytes) : inOrder(key, end, at: newest, RangeOptions(), tag, weightMax, &bytes)
+        return result.rest.map { AnswerRest(pairs: $0.cursor, field: tag) }
+    }
+
+    private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
+        if options.keepsKeyOrder && !options.filters { return cursor(key, end, options, at: main) }
+        let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
+        return cursor(over: RangeSearch(key, end.rawSpan, options, at: main), from: 0, options, at: main)
     }
 
     /// Keys that are passed in one turn cost as much as copying some bytes each.

@@ -12,8 +12,7 @@ extension KeyValueStore {
         invariant(!isWriting, "transactions do not nest")
         isWriting = true
         operationsBefore = operations.sum
-        // The memory of a very long list is released.
-        changes.removeAll(keepingCapacity: changes.capacity <= 65_536)
+        if changes.capacity > 65_536 { (spentChanges, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }
         hasOwnChanges = false
     }
 
@@ -67,19 +66,13 @@ extension KeyValueStore {
         put(key, value, lease: parts.lease)
     }
 
-    /// Deletes all keys of a range in order, and returns their number. `end`: as in `range`. `previousField`: append the deleted
-    /// pairs to `previous` as this field.
-    package func deleteRange(
-        _ key: RawSpan, _ end: RawSpan, previousField: UInt8? = nil, previous: inout [UInt8]
-    ) -> Int {
+    /// Deletes all keys of a range in order, and returns their number. `end`: as in `range`.
+    package func deleteRange(_ key: RawSpan, _ end: RawSpan) -> Int {
         invariant(isWriting, "deletes are inside a transaction")
         operations.deletes += 1
         if end.byteCount == 0 {
             let ref = index.find(key)
             guard ref != 0, !index.entries.isTombstone(ref) else { return 0 }
-            if let tag = previousField {
-                appendStored(index.entries.latest(ref).revision, field: tag, to: &previous)
-            }
             delete(key)
             return 1
         }
@@ -89,9 +82,6 @@ extension KeyValueStore {
         while true {
             let ref = index.nextAlive(&scan)
             if ref == 0 { return changes.count - before }
-            if let tag = previousField {
-                appendStored(index.entries.latest(ref).revision, field: tag, to: &previous)
-            }
             let (revision, place) = writeTombstone(index.key(ref))
             noteDeleted(index.deleteLast(of: &scan, revision), revision, place)
         }
@@ -105,11 +95,6 @@ extension KeyValueStore {
         pending.makeRoom(for: count)
         superseded.makeRoom(for: count)
         tombstones.makeRoom(for: count)
-    }
-
-    package func deleteRange(_ key: RawSpan, _ end: RawSpan) -> Int {
-        var unused: [UInt8] = []
-        return deleteRange(key, end, previous: &unused)
     }
 
     /// Deletes an existing key.

@@ -42,7 +42,7 @@ package struct OperationCounts: Sendable {
 
 package final class KeyValueStore {
     /// A change by the last write transaction. `withChange` finds its bytes in the current batch.
-    package struct Change {
+    package struct Change: Sendable {
         package var revision: Revision
         package var isDelete: Bool
         /// Zero for a deletion.
@@ -83,6 +83,8 @@ package final class KeyValueStore {
 
     /// The changes of the current or last write transaction, in the order of execution.
     package internal(set) var changes: [Change] = []
+    /// A very long list of them, which leaves as `LargeMemory` with the next commit.
+    var spentChanges: [Change]?
     /// Some of them are of keys that begin with covey.io, which members read themselves.
     var hasOwnChanges = false
     package internal(set) var isWriting = false
@@ -179,7 +181,9 @@ package final class KeyValueStore {
     @discardableResult
     package func batchCommitted(_ number: UInt64) -> LargeMemory? {
         turnView = nil
-        return pending.drop(through: number)
+        let large = pending.drop(through: number)
+        guard let changes = spentChanges.take() else { return large }
+        return LargeMemory(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
     }
 
     /// Releases the view of the store that the reads of this turn have shared.

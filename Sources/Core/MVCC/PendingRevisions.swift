@@ -12,8 +12,9 @@ import Foundations
 package struct LargeMemory: Sendable {
     static let bytesMin = 4 << 20
 
-    fileprivate let bytes: [UInt8]
-    fileprivate let items: [PendingRevisions.Item]
+    let bytes: [UInt8]
+    let items: [PendingRevisions.Item]
+    var changes: [KeyValueStore.Change] = []
 }
 
 struct PendingRevisions {

@@ -6,7 +6,7 @@
 //     read(&cursor) until finished  -> the pairs
 //
 // In key order a cursor consists of one key, so its size does not depend on the length of the answer. A sorted or filtered answer
-// has to be found first (`RangeSearch`), and needs a list with 24 bytes for each pair.
+// has to be found first (`RangeSearch`), and without a small limit needs a list with 24 bytes for each pair.
 
 import Foundations
 
@@ -98,7 +98,8 @@ package struct RangeCursor {
         _ store: KeyValueStore, _ from: [UInt8], _ end: [UInt8], _ isOpen: Bool, _ stepsMax: Int, _ take: (KeyVersion) -> Bool
     ) -> KeyIndex.Ref? {
         let index = store.index
-        let isNow = revision >= store.currentRevision && !store.isConcealed
+        let (main, changes) = (revision, hold.changes)
+        let isNow = main >= store.currentRevision && !store.isConcealed
         var scan = index.scan(from: from.rawSpan, to: end.rawSpan, isOpen: isOpen)
         var steps = 0
         while true {
@@ -107,7 +108,7 @@ package struct RangeCursor {
             if ref == 0 { return nil }
             steps += 1
             var goesOn = steps < stepsMax
-            if let version = index.entries.version(ref, at: revision), !version.isTombstone {
+            if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
                 walked += 1
                 if remaining > 0 {
                     remaining -= 1
@@ -124,7 +125,7 @@ package struct RangeCursor {
         isFinished = true
         count = total ?? walked
         more = count > given && !options.countOnly
-        if more, let last { store.knownCounts.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
+        if more, hold.changes == 0, let last { store.knownCounts.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
     }
 }
 
@@ -150,11 +151,15 @@ extension KeyValueStore {
     package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
         try checkRevision(options.revision)
         let isNow = options.revision <= 0 || options.revision == currentRevision
+        return cursor(key, end, options, at: isNow ? newest : options.revision)
+    }
+
+    /// A whole answer in the order of keys.
+    func cursor(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) -> RangeCursor {
         let from = [UInt8](key)
         return RangeCursor(
-            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options,
-            RevisionHold(isNow ? currentRevision : options.revision, held), given: 0, walked: 0,
-            total: isNow && !isConcealed ? Int64(count(key, end, at: .max)) : nil)
+            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options, hold(main),
+            given: 0, walked: 0, total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
     /// The rest of an answer in the order of keys, after an entry that was passed. `last`: the last one that was returned, if no other
@@ -166,15 +171,16 @@ extension KeyValueStore {
         let index = index
         return RangeCursor(
             [UInt8](index.key(ref)) + [0], to: [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options,
-            RevisionHold(min(main, currentRevision), held), given: given, walked: walked,
+            hold(main), given: given, walked: walked,
             last: last == 0 ? nil : [UInt8](index.key(last)),
             total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
     /// The rest of a sorted or filtered answer.
     func cursor(over search: RangeSearch, from next: Int, _ options: RangeOptions, at main: Int64) -> RangeCursor {
-        search.settle(currentRevision)
-        return RangeCursor(search, from: next, options, RevisionHold(min(main, currentRevision), held))
+        let hold = hold(main)
+        search.settle(hold)
+        return RangeCursor(search, from: next, options, hold)
     }
 
     /// Adds the size of the next pairs as fields with a tag of one byte. `budget`: roughly how many keys to visit.

@@ -1,5 +1,6 @@
 // Finds the pairs of a sorted or filtered answer: all keys of the range have to be looked at before the first pair is known. That may be
-// millions, so the search goes on from turn to turn. It sees the store as it was when it began.
+// millions, so the search goes on from turn to turn. It sees the store as it was when it began. With a small limit only the best pairs so
+// far are kept, in order; otherwise all are collected and then sorted.
 //
 //     step, step, ... until it is done  ->  count, more, pairs 0 ..< pairCount
 
@@ -8,7 +9,7 @@ import Foundations
 final class RangeSearch {
     /// 24 bytes: there may be one for each key of the store.
     private struct Found {
-        /// What the answer is sorted by; for values, the place in `values`.
+        /// What the answer is sorted by. For values it is the place in `values`, or 0 where only the best are kept.
         var rank: Int64
         var version: ListedVersion
     }
@@ -23,14 +24,18 @@ final class RangeSearch {
     private let end: [UInt8]
     private let isOpen: Bool
     private var main: Int64
+    /// See `RevisionHold.changes`.
+    private var changes = 0
     private var isCollected = false
     /// Without a filter, and in the order in which keys are found anyway, no more are looked at.
     private let seenMax: Int
     private let needsNumbers: Bool
+    /// How many of the best are kept, which is one more than the limit; nil when all are.
+    private let bestCount: Int?
     private var found: [Found] = []
     private var sorting: SlicedSort<Found>?
-    /// When sorting by value: all values, and the place of each.
-    private var (texts, values) = ([UInt8](), [Range<Int>]())
+    /// When sorting by value: the beginning of each.
+    private var values = ValueBeginnings()
 
     /// `main`: the revision; .max for now, which may be the middle of a transaction.
     init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) {
@@ -41,9 +46,13 @@ final class RangeSearch {
         self.end = [UInt8](end)
         isOpen = KeyValueStore.isOpenEnd(end)
         let reorders = options.order == .descend || (options.order == .ascend && options.target != .key)
-        seenMax = reorders || options.filters ? Int.max : options.limit > 0 ? Int(options.limit) + 1 : Int.max
+        seenMax = reorders || options.filters ? Int.max : options.limit > 0 ? Int(min(options.limit, .max - 1)) + 1 : Int.max
         needsNumbers = options.filters || options.target == .version || options.target == .create
+        bestCount = (1...Self.smallLimit).contains(options.limit) ? Int(options.limit) + 1 : nil
     }
+
+    /// So many can be moved aside for each key that is found.
+    private static let smallLimit: Int64 = 1_000
 
     var more: Bool { found.count > pairCount }
     var pairCount: Int { options.limit > 0 ? min(Int(options.limit), found.count) : found.count }
@@ -51,12 +60,12 @@ final class RangeSearch {
     /// Pairs in the order of the answer.
     subscript(_ place: Int) -> KeyVersion {
         // Those sorted by key were found in the other order.
-        let isTurned = options.target == .key && options.effectiveOrder == .descend
+        let isTurned = bestCount == nil && options.target == .key && options.effectiveOrder == .descend
         return found[isTurned ? found.count - 1 - place : place].version.version
     }
 
     /// From the next turn on, later writes are not seen.
-    func settle(_ revision: Int64) { main = min(main, revision) }
+    func settle(_ hold: RevisionHold) { (main, changes) = (hold.revision, hold.changes) }
 
     /// Goes on for about as many keys. Looking at a stored pair counts as much as many of them.
     func step(_ store: KeyValueStore, budget: Int) {
@@ -72,26 +81,38 @@ final class RangeSearch {
         // Dead keys can be passed over quickly when nothing was written since.
         let isNow = main == .max || !store.isWriting && main >= store.currentRevision
         var scan = index.scan(from: start.rawSpan, to: end.rawSpan, isOpen: isOpen)
-        while count < seenMax {
+        // Keys of the past can only be counted one by one.
+        while count < seenMax || !isNow {
             let ref = isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return finishCollecting() }
             store.breather.step()
             budget -= 1
-            if let version = isNow ? index.entries.latest(ref) : index.entries.version(ref, at: main), !version.isTombstone {
+            let version = isNow ? index.entries.latest(ref) : index.entries.version(ref, at: main, changes: changes)
+            if let version, !version.isTombstone {
                 count += 1
-                add(version, store, &budget)
+                if count <= seenMax { add(version, store, &budget) }
             }
             if budget <= 0 {
+                if from == first { makeRoom(store) }
                 from = [UInt8](index.key(ref)) + [0]
                 return
             }
         }
-        count = Int64(store.count(first.rawSpan, end.rawSpan, at: main))
+        count = Int64(store.count(first.rawSpan, end.rawSpan, at: .max))
         finishCollecting()
     }
 
+    /// A long list that grows takes milliseconds each time it is moved.
+    private func makeRoom(_ store: KeyValueStore) {
+        guard bestCount == nil, !options.filters else { return }
+        let (first, end) = (first, end)
+        let count = min(seenMax, store.count(from: first.rawSpan, to: end.rawSpan))
+        found.reserveCapacity(count)
+        if options.target == .value { values.makeRoom(for: count) }
+    }
+
     private func add(_ found: KeyVersion, _ store: KeyValueStore, _ budget: inout Int) {
-        if needsNumbers && found.version == 0 || options.target == .value { budget -= Self.storedCost }
+        if needsNumbers && found.version == 0 || options.target == .value { budget -= Self.storedCost + options.weight(found) >> 10 }
         let version = needsNumbers ? store.complete(found) : found
         guard options.accepts(create: version.createRevision, mod: version.revision.main) else { return }
         let rank: Int64 =
@@ -100,23 +121,41 @@ final class RangeSearch {
             case .version: version.version
             case .create: version.createRevision
             case .mod: version.revision.main
-            case .value: Int64(addValue(version, store))
+            case .value: bestCount == nil ? Int64(values.add(version.revision, store)) : 0
             }
-        self.found.append(Found(rank: rank, version: ListedVersion(version)))
+        let new = Found(rank: rank, version: ListedVersion(version))
+        if let bestCount { keep(new, amongBest: bestCount, store, &budget) } else { self.found.append(new) }
     }
 
-    private func addValue(_ version: KeyVersion, _ store: KeyValueStore) -> Int {
-        store.withStored(version.revision) { stored in
-            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
-            values.append(texts.count..<texts.count + parts.value.count)
-            texts.append(stored.extracting(parts.value))
+    /// It comes after its equals, as it does when all are sorted.
+    private func keep(_ new: Found, amongBest count: Int, _ store: KeyValueStore, _ budget: inout Int) {
+        let descends = options.effectiveOrder == .descend
+        func precedes(_ other: Found) -> Bool {
+            switch options.target {
+            case .key: return descends
+            case .value:
+                budget -= Self.storedCost
+                let order = store.valueOrder(new.version.version.revision, other.version.version.revision)
+                return descends ? order > 0 : order < 0
+            default: return descends ? new.rank > other.rank : new.rank < other.rank
+            }
         }
-        return values.count - 1
+        if found.count == count {
+            guard precedes(found[count - 1]) else { return }
+            found.removeLast()
+        }
+        var (low, high) = (0, found.count)
+        while low < high {
+            let middle = (low + high) / 2
+            if precedes(found[middle]) { high = middle } else { low = middle + 1 }
+        }
+        budget -= (found.count - low) >> 7
+        found.insert(new, at: low)
     }
 
     private func finishCollecting() {
         isCollected = true
-        if options.target == .key { isDone = true } else { sorting = SlicedSort(found) }
+        if options.target == .key || bestCount != nil { isDone = true } else { sorting = SlicedSort(found) }
         if !isDone { found = [] }
     }
 
@@ -124,10 +163,11 @@ final class RangeSearch {
         let (descends, breather) = (options.effectiveOrder == .descend, store.breather)
         let precedes: (Found, Found) -> Bool
         if options.target == .value {
-            precedes = { [texts, values] one, other in
+            precedes = { [values] one, other in
                 breather.step()
-                let (one, other) = (values[Int(one.rank)], values[Int(other.rank)])
-                let order = texts.rawSpan.extracting(one).compare(texts.rawSpan.extracting(other))
+                let order =
+                    values.order(Int(one.rank), Int(other.rank))
+                    ?? store.valueOrder(one.version.version.revision, other.version.version.revision)
                 return descends ? order > 0 : order < 0
             }
         } else {
@@ -136,10 +176,11 @@ final class RangeSearch {
                 return descends ? one.rank > other.rank : one.rank < other.rank
             }
         }
+        let budget = options.target == .value ? budget / (2 * Self.storedCost) + 1 : budget
         guard sorting?.step(budget: budget, precedes) != false else { return }
         found = sorting?.elements ?? []
         sorting = nil
-        (texts, values) = ([], [])
+        values = ValueBeginnings()
         isDone = true
     }
 }

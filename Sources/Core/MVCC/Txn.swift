@@ -16,18 +16,24 @@ package struct TxnRanges: Sendable {
     /// Whether a response is needed, because somebody waits for it.
     package var areAnswered = true
 
-    package init(areChecked: Bool = true, areAnswered: Bool = true) {
+    /// Pairs beyond this weight are left for later (`TxnOutcome.rest`).
+    package var weightMax = Int.max
+
+    package init(areChecked: Bool = true, areAnswered: Bool = true, weightMax: Int = .max) {
         self.areChecked = areChecked
         self.areAnswered = areAnswered
+        self.weightMax = weightMax
     }
 }
 
-package struct TxnOutcome: Sendable {
+package struct TxnOutcome {
     package var succeeded: Bool
     /// Whether the transaction has changed something. The changes are in `KeyValueStore.changes`.
     package var changed: Bool
     /// A range that was not checked could not be read. The writes were done, and the client receives this error.
     package var rangeError: KeyValueError?
+    /// What follows the part of the answer that was appended.
+    package var rest: AnswerRest?
 }
 
 extension KeyValueStore {
@@ -38,35 +44,32 @@ extension KeyValueStore {
         _ request: RawSpan, ranges: TxnRanges = TxnRanges(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
         into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
-        var run = try checkedRun(request, ranges, leaseExists)
+        // Compares are inside, so that the transaction can rest in those of very many keys.
         beginWrite()
-        run.execute(request, self, &body)
+        defer { endWrite() }
+        var run = try checkedRun(request, ranges, nil, leaseExists)
+        let rest = run.execute(request, self, &body)
         if !changes.isEmpty { changed() }
-        return TxnOutcome(succeeded: run.path[0], changed: endWrite(), rangeError: run.rangeError)
+        return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, rest: rest)
     }
 
-    /// The same for a transaction that only reads. It can also be answered while another one rests.
-    package func readOnlyTxn(_ request: RawSpan, into body: inout [UInt8]) throws(KeyValueError) -> TxnOutcome {
-        var run = try checkedRun(request, TxnRanges()) { _ in true }
+    /// The same for a transaction that only reads. It can also be answered while another one rests. With `compares`, the answer is
+    /// that of their revision.
+    package func readOnlyTxn(
+        _ request: RawSpan, compares: SettledCompares? = nil, weightMax: Int = .max, into body: inout [UInt8]
+    ) throws(KeyValueError) -> TxnOutcome {
+        var run = try checkedRun(request, TxnRanges(weightMax: weightMax), compares) { _ in true }
+        run.revision = compares?.revision
         let before = operations.sum
-        run.execute(request, self, &body)
+        let rest = run.execute(request, self, &body)
         if operations.sum > before + 1 { operations.transactions += 1 }
-        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError)
+        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError, rest: rest)
     }
 
-    /// The same for one with large ranges: of what weighs more than `weightMax`, pairs are left for later.
-    package func openReadOnlyTxn(_ request: RawSpan, weightMax: Int) throws(KeyValueError) -> AnswerRest {
-        var run = try checkedRun(request, TxnRanges()) { _ in true }
-        operations.transactions += 1
-        let rest = AnswerRest()
-        var weightLeft = weightMax
-        try run.open(request, self, &weightLeft, rest)
-        return rest
-    }
-
-    private func checkedRun(_ request: RawSpan, _ ranges: TxnRanges, _ leaseExists: (Int64) -> Bool) throws(KeyValueError) -> TxnRun {
-        var path: [Bool] = []
-        choose(request, &path)
+    private func checkedRun(
+        _ request: RawSpan, _ ranges: TxnRanges, _ compares: SettledCompares?, _ leaseExists: (Int64) -> Bool
+    ) throws(KeyValueError) -> TxnRun {
+        let path = compares?.path ?? Comparing(self, at: newest).path(request)
         var run = TxnRun(path: path, ranges: ranges)
         // The puts of the whole path are checked before its ranges. The order decides which error the client sees.
         try run.checkPuts(request, self, leaseExists)
@@ -78,96 +81,13 @@ extension KeyValueStore {
 
     /// Lets a proposer check whether the ranges directly in the branch that would run now can be read. A put that will be refused
     /// comes first, because its error is the one the client receives when the entry is applied.
-    package func checkDirectRanges(_ request: RawSpan, leaseExists: (Int64) -> Bool) throws(KeyValueError) {
-        var path: [Bool] = []
-        choose(request, &path)
-        var run = TxnRun(path: path, ranges: TxnRanges())
+    package func checkDirectRanges(
+        _ request: RawSpan, compares: SettledCompares? = nil, leaseExists: (Int64) -> Bool
+    ) throws(KeyValueError) {
+        var run = TxnRun(path: compares?.path ?? Comparing(self, at: newest).path(request), ranges: TxnRanges())
         do throws(KeyValueError) { try run.checkPuts(request, self, leaseExists) } catch { return }
         run.step = 0
         try run.checkDirectRanges(request, self)
-    }
-
-    /// Evaluates the compares of a transaction and of the nested ones on the chosen path. Returns one result for each, in the order
-    /// in which they are run.
-    private func choose(_ request: RawSpan, _ path: inout [Bool]) {
-        let txn = TxnDecoding.txn(request)
-        var succeeded = true
-        var compares = txn.compare.makeIterator()
-        while succeeded, let bytes = compares.next() { succeeded = holds(bytes) }
-        path.append(succeeded)
-        var operations = succeeded ? txn.success.makeIterator() : txn.failure.makeIterator()
-        while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
-            if operation.requestField == 4 { choose(operation.requestTxn, &path) }
-        }
-    }
-
-    // MARK: Compares
-
-    private func holds(_ bytes: RawSpan) -> Bool {
-        let compare = TxnDecoding.compare(bytes)
-        if compare.rangeEnd.isEmpty {
-            guard let version = index.version(of: compare.key, at: newest) else { return absentHolds(compare) }
-            return holds(compare, version)
-        }
-        var scan = index.scan(
-            from: compare.key, to: compare.rangeEnd, isOpen: KeyValueStore.isOpenEnd(compare.rangeEnd))
-        var isEmpty = true
-        while let (_, version) = next(&scan, at: newest) {
-            isEmpty = false
-            if !holds(compare, version) { return false }
-        }
-        return isEmpty ? absentHolds(compare) : true
-    }
-
-    /// The numbers of a missing key are 0, and comparing its value is always false.
-    private func absentHolds(_ compare: borrowing CompareView) -> Bool {
-        if compare.target == .value { return false }
-        return KeyValueStore.result(compare, KeyValueStore.order(0, KeyValueStore.given(compare)))
-    }
-
-    private func holds(_ compare: borrowing CompareView, _ version: KeyVersion) -> Bool {
-        let order: Int
-        switch compare.target {
-        case .version: order = KeyValueStore.order(version.version, KeyValueStore.given(compare))
-        case .create: order = KeyValueStore.order(version.createRevision, KeyValueStore.given(compare))
-        case .mod: order = KeyValueStore.order(version.revision.main, KeyValueStore.given(compare))
-        case .lease: order = KeyValueStore.order(parts(version.revision).lease, KeyValueStore.given(compare))
-        case .value: order = valueOrder(compare, version)
-        default: order = 0
-        }
-        return KeyValueStore.result(compare, order)
-    }
-
-    private func valueOrder(_ compare: borrowing CompareView, _ version: KeyVersion) -> Int {
-        var stored: [UInt8] = []
-        appendStored(version.revision, to: &stored)
-        guard let parts = StoredKeyValue(stored.rawSpan) else { unreachable("stored bytes are a KeyValue") }
-        let value = stored.rawSpan.extracting(parts.value)
-        return compare.targetUnionField == 7 ? value.compare(compare.value) : value.byteCount
-    }
-
-    /// The number to compare with. It is 0 when the request sets a number that does not belong to its target.
-    private static func given(_ compare: borrowing CompareView) -> Int64 {
-        switch (compare.target, compare.targetUnionField) {
-        case (.version, 4): compare.version
-        case (.create, 5): compare.createRevision
-        case (.mod, 6): compare.modRevision
-        case (.lease, 8): compare.lease
-        default: 0
-        }
-    }
-
-    private static func order(_ a: Int64, _ b: Int64) -> Int { a < b ? -1 : (a > b ? 1 : 0) }
-
-    private static func result(_ compare: borrowing CompareView, _ order: Int) -> Bool {
-        switch compare.result {
-        case .equal: order == 0
-        case .greater: order > 0
-        case .less: order < 0
-        case .notEqual: order != 0
-        default: true
-        }
     }
 }
 
@@ -177,6 +97,9 @@ private struct TxnRun {
     let ranges: TxnRanges
     /// The next transaction on the path.
     var step = 0
+    /// For a transaction that only reads: the revision that it takes for the present.
+    var revision: Int64?
+    private var weightLeft: Int
     var rangeError: KeyValueError?
     /// The answers of operations are first built here, because their length precedes them.
     private var room: [[UInt8]] = []
@@ -184,6 +107,7 @@ private struct TxnRun {
     init(path: [Bool], ranges: TxnRanges) {
         self.path = path
         self.ranges = ranges
+        weightLeft = ranges.weightMax
     }
 
     // MARK: Checks
@@ -242,106 +166,102 @@ private struct TxnRun {
 
     // MARK: Operations
 
-    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) {
-        let txn = TxnDecoding.txn(request)
-        let succeeded = path[step]
-        step += 1
-        if succeeded { FieldWriter.number(0x10, 1, &body) }
-        var operations = succeeded ? txn.success.makeIterator() : txn.failure.makeIterator()
+    /// Returns what follows `body`: everything from the first operation on whose pairs are left for later.
+    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> AnswerRest? {
+        if path[step] { FieldWriter.number(0x10, 1, &body) }
+        var rest: AnswerRest?
+        var operations = next(request)
         while let bytes = operations.next() {
             let operation = TxnDecoding.operation(bytes)
             var response = room.popLast() ?? []
+            var inner: AnswerRest?
             switch operation.requestField {
-            case 1: range(operation.requestRange, store, &response)
-            case 2: put(operation.requestPut, store, &response)
-            case 3: delete(operation.requestDeleteRange, store, &response)
+            case 1: inner = range(operation.requestRange, store, &response)
+            case 2: inner = put(operation.requestPut, store, &response)
+            case 3: inner = delete(operation.requestDeleteRange, store, &response)
             case 4:
                 // The header of a nested answer exists, but is empty.
                 response.append(0x0a)
                 response.append(0)
-                execute(operation.requestTxn, store, &response)
+                inner = execute(operation.requestTxn, store, &response)
             default: break
             }
-            if ranges.areAnswered { TxnRun.append(operation.requestField, response, &body) }
+            if inner != nil { (rest, weightLeft) = (rest ?? AnswerRest(), 0) }
+            if let rest {
+                rest.begin(operation.requestField == 0 ? [0x1a] : [0x1a, UInt8(operation.requestField << 3 | 2)])
+                rest.add(response)
+                if let inner { rest.add(inner) }
+                rest.end()
+            } else if ranges.areAnswered {
+                TxnRun.append(operation.requestField, response, &body)
+            }
             response.removeAll(keepingCapacity: response.capacity <= 1 << 16)
             room.append(response)
         }
+        return rest
     }
 
-    /// The answer of a transaction that only reads, in parts.
-    mutating func open(
-        _ request: RawSpan, _ store: KeyValueStore, _ weightLeft: inout Int, _ answer: AnswerRest
-    ) throws(KeyValueError) {
-        let succeeded = path[step]
-        if succeeded { answer.add([0x10, 1]) }
-        var operations = next(request)
-        while let bytes = operations.next() {
-            let operation = TxnDecoding.operation(bytes)
-            answer.begin(operation.requestField == 0 ? [0x1a] : [0x1a, UInt8(operation.requestField << 3 | 2)])
-            if operation.requestField == 4 {
-                answer.add([0x0a, 0])
-                try open(operation.requestTxn, store, &weightLeft, answer)
-            } else if operation.requestField == 1 {
-                let range = TxnDecoding.range(operation.requestRange)
-                var response: [UInt8] = []
-                TxnRun.appendHeader(store, &response)
-                let result = try store.range(
-                    range.key, range.rangeEnd, RangeOptions(range), weightMax: max(1, weightLeft), into: &response)
-                weightLeft -= response.count
-                if result.rest == nil { TxnRun.appendCounts(result, &response) }
-                answer.add(response)
-                if let rest = result.rest { answer.add(rest.cursor) }
-            }
-            answer.end()
-        }
-    }
+    private mutating func spend(_ weight: Int) { if weightLeft != .max { weightLeft = max(0, weightLeft - weight) } }
 
-    private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) {
-        guard ranges.areAnswered else { return }
+    private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+        guard ranges.areAnswered else { return nil }
         let range = TxnDecoding.range(request)
-        TxnRun.appendHeader(store, &response)
+        var options = RangeOptions(range)
+        appendHeader(store, &response)
         do throws(KeyValueError) {
-            let result = try store.range(range.key, range.rangeEnd, RangeOptions(range), into: &response)
-            TxnRun.appendCounts(result, &response)
+            if let revision {
+                if options.revision > revision { throw .future }
+                if options.revision <= 0 { options.revision = revision }
+            }
+            let result = try store.range(range.key, range.rangeEnd, options, weightMax: weightLeft, into: &response)
+            if let rest = result.rest { return AnswerRest(rest.cursor) }
+            result.appendCounts(to: &response)
+            spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs))
         } catch {
             rangeError = rangeError ?? error
         }
+        return nil
     }
 
-    private static func appendCounts(_ result: RangeResult, _ response: inout [UInt8]) {
-        FieldWriter.number(0x18, result.more ? 1 : 0, &response)
-        FieldWriter.number(0x20, result.count, &response)
-    }
-
-    private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) {
+    private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
         let put = TxnDecoding.put(request)
-        var previous = room.popLast() ?? []
-        if put.prevKv && ranges.areAnswered { _ = store.appendCurrent(put.key, field: 0x12, to: &previous) }
+        // A put cannot fail here, so the revision is the next one.
+        TxnRun.appendHeader(store.currentRevision + 1, &response)
+        var rest: AnswerRest?
+        if put.prevKv && ranges.areAnswered {
+            rest = store.listPrevious(put.key, request.extracting(first: 0), field: 0x12, weightMax: weightLeft, into: &response)
+            spend(response.count)
+        }
         store.put(put)
-        TxnRun.appendHeader(store, &response)
-        response += previous
-        previous.removeAll(keepingCapacity: true)
-        room.append(previous)
+        return rest
     }
 
-    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) {
+    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
         let delete = TxnDecoding.delete(request)
         var previous = room.popLast() ?? []
-        let count = store.deleteRange(
-            delete.key, delete.rangeEnd, previousField: delete.prevKv && ranges.areAnswered ? 0x1a : nil,
-            previous: &previous)
-        TxnRun.appendHeader(store, &response)
+        var rest: AnswerRest?
+        if delete.prevKv && ranges.areAnswered {
+            rest = store.listPrevious(delete.key, delete.rangeEnd, field: 0x1a, weightMax: weightLeft, into: &previous)
+            spend(previous.count)
+        }
+        let count = store.deleteRange(delete.key, delete.rangeEnd)
+        appendHeader(store, &response)
         FieldWriter.number(0x10, Int64(count), &response)
         response += previous
         previous.removeAll(keepingCapacity: true)
         room.append(previous)
+        return rest
     }
 
     /// A header that contains only the revision that is visible at this point.
-    private static func appendHeader(_ store: KeyValueStore, _ response: inout [UInt8]) {
+    private func appendHeader(_ store: KeyValueStore, _ response: inout [UInt8]) {
+        TxnRun.appendHeader(revision ?? store.visibleRevision, &response)
+    }
+
+    private static func appendHeader(_ revision: Int64, _ response: inout [UInt8]) {
         response.append(0x0a)
-        response.append(UInt8(FieldWriter.numberCount(store.visibleRevision)))
-        FieldWriter.number(0x18, store.visibleRevision, &response)
+        response.append(UInt8(FieldWriter.numberCount(revision)))
+        FieldWriter.number(0x18, revision, &response)
     }
 
     /// Appends a ResponseOp to `responses`. Its fields have the same numbers as those of the request.

@@ -27,6 +27,8 @@ package struct TxnFacts: Sendable, Equatable {
     package var isSerializable = true
     /// Whether a range names a revision, which may be compacted already or still in the future.
     package var readsHistory = false
+    /// Whether a compare names a range of keys.
+    package var comparesRanges = false
     /// The most that the transaction can add to the store: its more expensive branch, with nested transactions.
     package var cost = 0
 }
@@ -85,6 +87,7 @@ package enum TxnRules {
                 let compare = try CompareView(decoding: bytes)
                 note(compare.encodedSize, bytes)
                 if compare.key.isEmpty { return .emptyKey }
+                if !compare.rangeEnd.isEmpty { facts.comparesRanges = true }
             }
             if txn.success.count > 1 || txn.failure.count > 1 || depth > 1 { mayClash = true }
             let before = facts.cost

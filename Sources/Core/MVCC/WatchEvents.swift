@@ -18,11 +18,13 @@ package final class WatchEventBlock: Sendable {
     package var count: Int { ends.count }
 }
 
-package struct WatchDelivery: Sendable {
-    package enum Content: Sendable {
+package struct WatchDelivery {
+    package enum Content {
         /// Events in the order of revisions. `cuts`: where to split them into several messages. All but the last are marked as
         /// fragments. Empty for a single message.
         case events(WatchEventBlock, cuts: [Int])
+        /// The events of one large revision, which the sink reads from the store when its client takes them.
+        case stored(StoredEvents)
         /// All events up to the revision were delivered.
         case progress
         /// The watcher has ended, because the history that it needs was compacted.
@@ -54,9 +56,9 @@ struct WatchEventEncoder {
     mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: [UInt8]?) {
         // A tombstone contains only its key, so the event adds the revision.
         let kvCount = stored.byteCount + (isDelete ? FieldWriter.numberCount(main) : 0)
-        let count =
-            (isDelete ? 2 : 0) + FieldWriter.bytesCount(kvCount)
-            + (previous.map { FieldWriter.bytesCount($0.count) } ?? 0)
+        let count = WatchEventEncoder.size(
+            isDelete: isDelete, main: main, storedBytes: stored.byteCount,
+            previousFieldBytes: previous.map { FieldWriter.bytesCount($0.count) } ?? 0)
         bytes.append(0x5a)
         FieldWriter.varint(UInt64(count), &bytes)
         if isDelete { FieldWriter.number(0x08, 1, &bytes) }
@@ -66,6 +68,11 @@ struct WatchEventEncoder {
         if isDelete { FieldWriter.number(0x18, main, &bytes) }
         if let previous { FieldWriter.bytes(0x1a, previous.rawSpan, &bytes) }
         ends.append(bytes.count)
+    }
+
+    /// The size of an event, without its own tag and length.
+    static func size(isDelete: Bool, main: Int64, storedBytes: Int, previousFieldBytes: Int) -> Int {
+        (isDelete ? 2 : 0) + FieldWriter.bytesCount(storedBytes + (isDelete ? FieldWriter.numberCount(main) : 0)) + previousFieldBytes
     }
 
     consuming func block() -> WatchEventBlock { WatchEventBlock(bytes: bytes, ends: ends) }

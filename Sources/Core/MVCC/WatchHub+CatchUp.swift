@@ -2,7 +2,8 @@
 // that any of them needs. Each watcher gets its part of the slice in one message (at most 1000 revisions). A watcher that has
 // reached the current revision is synced; the others wait for the next pass.
 //
-// A slice ends between revisions, so that the events of one revision stay together.
+// A slice ends between revisions, so that the events of one revision stay together. It ends before a revision that is more than a slice
+// by itself. The next calls survey that one (`Passage`), and its events stay in the store until they are sent.
 
 import Foundations
 
@@ -10,17 +11,47 @@ extension WatchHub {
     private static var passWatchersMax: Int { 512 }
     /// How many different revisions one message of history may contain.
     private static var messageRevisionsMax: Int { 1000 }
-    /// How many stored bytes one slice may contain.
-    private static var sliceBytesMax: Int { 4 << 20 }
+
+    struct Passage {
+        var survey: RevisionSurvey
+        var index: WatcherIndex
+        /// They are lagging, but not in the queue.
+        var waiting: [(watcher: Number, ticket: Int32)] = []
+    }
 
     /// Makes one pass over about `budget` records of history. True when there is nothing left to do now.
     @discardableResult
     package func catchUp(_ store: KeyValueStore, _ sink: some WatchSink, budget: Int = 10_000) -> Bool {
+        if passage != nil {
+            goOnWithPassage(store, sink)
+            return !hasLagging
+        }
         let picked = pick(store, sink)
-        guard let from = picked.map({ watchers[Int($0)].next }).min() else { return laggingCount == 0 }
+        guard let from = picked.map({ watchers[Int($0)].next }).min() else { return !hasLagging }
         let slice = read(store, from: from, picked, budget: budget)
         serve(picked, slice, store, sink)
-        return laggingCount == 0
+        return !hasLagging
+    }
+
+    private func goOnWithPassage(_ store: KeyValueStore, _ sink: some WatchSink) {
+        guard var passage = passage.take() else { return }
+        let isSameStore = passage.survey.hold.held === store.held
+        if isSameStore, !passage.survey.step(store, passage.index, watchers, weightMax: sliceWeight / 4) { return self.passage = passage }
+        for (number, ticket) in passage.waiting where watchers[Int(number)].state == .lagging && watchers[Int(number)].place == ticket {
+            removeLagging(number)
+            if isSameStore {
+                if let share = passage.survey.shares[number], !deliver(share, passage.survey.hold, to: number, store, sink) { continue }
+                watchers[Int(number)].next = passage.survey.main + 1
+            }
+            if watchers[Int(number)].next > store.currentRevision { addSynced(number) } else { addLagging(number) }
+        }
+    }
+
+    private func addToPassage(_ number: Number, _ store: KeyValueStore) {
+        let (watcher, ticket) = (watchers[Int(number)], markLagging(number))
+        if passage == nil { passage = Passage(survey: RevisionSurvey(watcher.next, store), index: WatcherIndex(seed: seed &+ 2)) }
+        _ = passage?.index.insert(number, key: watcher.key, end: watcher.end)
+        passage?.waiting.append((number, ticket))
     }
 
     /// Takes the watchers for a pass from the front of the queue. Their stream must have room, and their history must still exist.
@@ -57,6 +88,8 @@ extension WatchHub {
         var hits: [(watcher: Number, change: Int32)] = []
         /// The slice contains everything up to this revision.
         var through: Int64 = 0
+        /// The revision after it is a large one.
+        var endsEarly = false
     }
 
     private func read(_ store: KeyValueStore, from: Int64, _ picked: [Number], budget: Int) -> Slice {
@@ -73,35 +106,40 @@ extension WatchHub {
         var main: Int64 = 0
         var wantedMains = 0
         var lastWanted: Int64 = 0
-        let breather = store.breather
+        // What there was when the present revision began.
+        var (weight, before) = (0, (weight: 0, hits: 0))
         store.scanRecords(
             from: RevisionKey.encode(Revision(main: from)),
             to: RevisionKey.encode(Revision(main: store.currentRevision + 1))
         ) { key, stored in
             guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
             if revision.main != main {
-                if main != 0
-                    && (left <= 0 || wantedMains >= WatchHub.messageRevisionsMax
-                        || slice.bytes.count >= WatchHub.sliceBytesMax)
-                {
+                // A few large pairs, up to some four megabytes, are one message as they are from etcd. To copy them is quick.
+                let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight
+                if main != 0 && (left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax) {
                     slice.through = main
                     return false
                 }
-                main = revision.main
+                (main, before) = (revision.main, (weight, slice.hits.count))
+            } else if weight - before.weight > sliceWeight {
+                slice.hits.removeSubrange(before.hits...)
+                (slice.through, slice.endsEarly) = (main - 1, true)
+                return false
             }
             left -= 1
-            // One revision may have very many changes.
-            breather.step()
             guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
             matched.removeAll(keepingCapacity: true)
             passIndex.match(stored.extracting(parts.key), into: &matched)
             let dropped: Options = isTombstone ? .dropsDeletes : .dropsPuts
-            var isWanted = false
+            var (isWanted, options): (Bool, Options) = (false, [])
             for number in matched
             where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
                 slice.hits.append((number, Int32(slice.changes.count)))
                 isWanted = true
+                options.formUnion(watchers[Int(number)].options)
             }
+            weight += WatchHub.weight(stored.byteCount) + matched.count * (32 + stored.byteCount / 16)
+            if options.contains(.previousPairs) { weight += store.previousWeight(stored.extracting(parts.key), main) }
             if isWanted {
                 let start = slice.bytes.count
                 slice.bytes.append(stored)
@@ -154,6 +192,8 @@ extension WatchHub {
             watchers[Int(number)].next = max(watchers[Int(number)].next, slice.through + 1)
             if watchers[Int(number)].next > store.currentRevision {
                 addSynced(number)
+            } else if slice.endsEarly && watchers[Int(number)].next == slice.through + 1 {
+                addToPassage(number, store)
             } else {
                 addLagging(number)
             }

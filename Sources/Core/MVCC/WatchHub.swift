@@ -16,7 +16,7 @@
 // everything was delivered; it moves only when the sink took a delivery. That is why nothing is lost, repeated or
 // reordered, however often a stream is full.
 //
-// The owner calls `notify` after each transaction and `catchUp` in turns while it says there is more. No clocks here:
+// The owner calls `notify` after each transaction, `tellMore` while `isTelling`, and `catchUp` while it says there is more. No clocks here:
 // the owner calls `progressTick` when a stream's interval has passed.
 
 import Foundations
@@ -104,6 +104,11 @@ package final class WatchHub {
     package var messageBytesMax = 1_572_864 + 524_288
     /// How many bytes the header and ids add to the events of a message.
     package var envelopeBytes = 40
+    /// About a millisecond of work (see `weight`). The events of a heavier revision are not encoded here, but left in the store.
+    package var sliceWeight = 1 << 20
+
+    /// What it costs to look at a stored change. Finding it costs as much as copying some hundred bytes.
+    static func weight(_ storedBytes: Int) -> Int { 256 + storedBytes / 2 }
 
     var watchers: [Watcher] = []
     private var freeWatchers: [Number] = []
@@ -119,15 +124,19 @@ package final class WatchHub {
     var passIndex: WatcherIndex
     var passPlaces: [Number: Int32] = [:]
 
-    /// Synced watchers have not heard of the last transaction yet (`makeNews`).
-    private var isTelling = false
+    /// The large revision that some lagging watchers have come to.
+    var passage: Passage?
+    /// What synced watchers have not heard of the last transaction yet.
+    var news: News?
+    let seed: UInt64
 
     // Reused memory.
-    private var matched: [Number] = []
-    private var hits: [(watcher: Number, change: Int32)] = []
+    var matched: [Number] = []
+    var hits: [(watcher: Number, change: Int32)] = []
 
     /// `seed` keeps clients from choosing keys that collide.
     package init(seed: UInt64) {
+        self.seed = seed
         synced = WatcherIndex(seed: seed)
         passIndex = WatcherIndex(seed: seed &+ 1)
     }
@@ -139,7 +148,7 @@ package final class WatchHub {
     /// The number of watchers that have not received everything yet.
     package var slowWatcherCount: Int { watcherCount - synced.count }
     package var streamCount: Int { streams.count - freeStreams.count }
-    package var hasLagging: Bool { laggingCount > 0 }
+    package var hasLagging: Bool { laggingCount > 0 || passage != nil }
 
     // MARK: Streams
 
@@ -232,117 +241,6 @@ package final class WatchHub {
         return streams[Int(stream)].nextID
     }
 
-    // MARK: Live changes
-
-    /// The events of one transaction, for those who are still to be told of them.
-    package struct News {
-        fileprivate let revision: Int64
-        fileprivate var events: [(watcher: Number, block: WatchEventBlock)] = []
-    }
-
-    /// Delivers the changes of the last transaction to synced watchers.
-    package func notify(_ store: KeyValueStore, _ sink: some WatchSink) {
-        guard let revision = store.changes.first?.revision.main else { return }
-        makeBlocks(store) { number, block in tell(number, block, revision, sink) }
-    }
-
-    /// The same in two steps, for so many changes that others have to be served in between: the events are made, and then delivered.
-    /// Until the second step is over there may be no other transaction.
-    package func makeNews(_ store: KeyValueStore) -> News {
-        var news = News(revision: store.changes.first?.revision.main ?? 0)
-        isTelling = true
-        makeBlocks(store) { news.events.append(($0, $1)) }
-        return news
-    }
-
-    /// Delivers to one watcher. False when there is nobody left to be told.
-    package func deliver(_ news: inout News, _ sink: some WatchSink) -> Bool {
-        guard let (number, block) = news.events.popLast() else {
-            isTelling = false
-            return false
-        }
-        // Meanwhile it may have ended, and its number may belong to another one.
-        let watcher = watchers[Int(number)]
-        if watcher.state == .synced, watcher.next <= news.revision { tell(number, block, news.revision, sink) }
-        return true
-    }
-
-    private func tell(_ number: Number, _ block: WatchEventBlock, _ revision: Int64, _ sink: some WatchSink) {
-        if deliver(block, to: number, revision: revision, sink) {
-            // For a synced watcher, `next` matters only while it is in the future.
-            watchers[Int(number)].next = revision + 1
-        } else {
-            unsync(number, next: revision)
-        }
-    }
-
-    /// Encodes the changes of the last transaction for all synced watchers, one after the other.
-    @inline(__always)
-    private func makeBlocks(_ store: KeyValueStore, _ take: (Number, WatchEventBlock) -> Void) {
-        if synced.count == 0 || store.changes.isEmpty { return }
-        let main = store.changes[0].revision.main
-        hits.removeAll(keepingCapacity: true)
-        let breather = store.breather
-        for (i, change) in store.changes.enumerated() {
-            breather.step()
-            matched.removeAll(keepingCapacity: true)
-            store.withChange(change) { key, _ in synced.match(key, into: &matched) }
-            let dropped: Options = change.isDelete ? .dropsDeletes : .dropsPuts
-            for number in matched
-            where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
-                hits.append((number, Int32(i)))
-            }
-        }
-        if hits.isEmpty { return }
-        if store.changes.count > 1 {
-            hits.sort {
-                breather.step()
-                return $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change
-            }
-        }
-        var blocks = LiveBlocks()
-        var i = 0
-        while i < hits.count {
-            let number = hits[i].watcher
-            var j = i + 1
-            while j < hits.count && hits[j].watcher == number { j += 1 }
-            let withPrevious = watchers[Int(number)].options.contains(.previousPairs)
-            take(number, blocks.block(hits[i..<j], withPrevious, store))
-            i = j
-        }
-    }
-
-    /// The event blocks of one transaction. Watchers that want the same events share a block.
-    private struct LiveBlocks {
-        private var made: [(changes: [Int32], withPrevious: Bool, block: WatchEventBlock)] = []
-        private static let keptMax = 8
-
-        mutating func block(
-            _ hits: ArraySlice<(watcher: Number, change: Int32)>, _ withPrevious: Bool, _ store: KeyValueStore
-        ) -> WatchEventBlock {
-            for known in made
-            where known.withPrevious == withPrevious && known.changes.count == hits.count
-                && zip(known.changes, hits).allSatisfy({ $0 == $1.change })
-            {
-                return known.block
-            }
-            var encoder = WatchEventEncoder()
-            for hit in hits {
-                store.breather.step()
-                let change = store.changes[Int(hit.change)]
-                store.withChange(change) { key, stored in
-                    encoder.append(
-                        isDelete: change.isDelete, main: change.revision.main, stored: stored,
-                        previous: withPrevious
-                            ? store.previousPair(key, change.revision.main, create: change.createRevision) : nil)
-                }
-            }
-            let block = encoder.block()
-            if made.count < LiveBlocks.keptMax { made.append((hits.map(\.change), withPrevious, block)) }
-            return block
-        }
-    }
-
     /// Called when a snapshot from another member has replaced the store. Synced watchers have not seen the changes between
     /// `known`, which is the last revision delivered to everybody, and the revision of the new store.
     package func storeReplaced(known: Int64, by store: KeyValueStore) {
@@ -393,15 +291,26 @@ package final class WatchHub {
 
     /// False when the stream has no room.
     func deliver(_ block: WatchEventBlock, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
-        eventsDelivered += UInt64(block.count)
+        let isSplit = watchers[Int(number)].options.contains(.fragments)
+        let cuts = isSplit ? block.cuts(messageMax: messageBytesMax, envelope: envelopeBytes) : []
+        return deliver(.events(block, cuts: cuts), count: block.count, to: number, revision: revision, sink)
+    }
+
+    /// The same for events that stay in the store.
+    func deliver(
+        _ share: RevisionSurvey.Share, _ hold: RevisionHold, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
+    ) -> Bool {
         let watcher = watchers[Int(number)]
-        let stream = Int(watcher.stream)
+        let bytesMax = watcher.options.contains(.fragments) ? messageBytesMax - envelopeBytes : .max
+        let events = StoredEvents(watcher, share.changes, hold, messageBytesMax: bytesMax, store)
+        return deliver(.stored(events), count: share.count, to: number, revision: store.currentRevision, sink)
+    }
+
+    private func deliver(_ content: WatchDelivery.Content, count: Int, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
+        eventsDelivered += UInt64(count)
+        let stream = Int(watchers[Int(number)].stream)
         if streams[stream].isBlocked { return false }
-        let cuts =
-            watcher.options.contains(.fragments)
-            ? block.cuts(messageMax: messageBytesMax, envelope: envelopeBytes) : []
-        let delivery = WatchDelivery(
-            stream: streams[stream].tag, watchID: watcher.id, revision: revision, content: .events(block, cuts: cuts))
+        let delivery = WatchDelivery(stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: revision, content: content)
         if !sink.deliver(delivery) {
             streams[stream].isBlocked = true
             return false
@@ -418,7 +327,7 @@ package final class WatchHub {
         streams[Int(watchers[Int(number)].stream)].unsynced -= 1
     }
 
-    private func unsync(_ number: Number, next: Int64) {
+    func unsync(_ number: Number, next: Int64) {
         removeSynced(number)
         watchers[Int(number)].state = .parked
         watchers[Int(number)].next = next
@@ -433,15 +342,18 @@ package final class WatchHub {
     }
 
     /// Adds a watcher at the end of the queue.
-    func addLagging(_ number: Number) {
+    func addLagging(_ number: Number) { turns.append((number, markLagging(number))) }
+
+    /// Returns the ticket, which is valid until the watcher ends or is taken.
+    func markLagging(_ number: Number) -> Int32 {
         lastTicket &+= 1
         watchers[Int(number)].state = .lagging
         watchers[Int(number)].place = lastTicket
-        turns.append((number, lastTicket))
         laggingCount += 1
+        return lastTicket
     }
 
-    private func removeLagging(_ number: Number) {
+    func removeLagging(_ number: Number) {
         watchers[Int(number)].state = .parked
         watchers[Int(number)].place = -1
         laggingCount -= 1
@@ -487,5 +399,12 @@ extension KeyValueStore {
     func previousPair(_ key: RawSpan, _ main: Int64, create: Int64) -> [UInt8]? {
         if create == main || main - 1 < compactedRevision { return nil }
         return keyValue(key, at: main - 1)
+    }
+}
+
+extension KeyValueStore {
+    /// What it costs to read the pair that a change at `main` has replaced.
+    func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
+        index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
     }
 }

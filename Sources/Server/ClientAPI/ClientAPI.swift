@@ -20,17 +20,15 @@ package protocol StreamOutlet: AnyObject {
     var connection: Int32 { get }
     /// How many bytes wait for the peer.
     var queuedBytes: Int { get }
-    /// Whether messages can be sent in parts: the beginning, and then the rest, whenever `writable` tells of room.
-    var takesParts: Bool { get }
+    /// How much this transport takes in a short time. Larger messages should be sent in parts.
+    var pieceBytes: Int { get }
     /// Sends the beginning of a message, of which so many bytes follow.
     func begin(rest: Int, _ encode: (inout Bytes) -> Void)
     func sendRest(_ part: RawSpan)
 }
 
 extension StreamOutlet {
-    package var takesParts: Bool { false }
-    package func begin(rest: Int, _ encode: (inout Bytes) -> Void) { unreachable("this transport takes only whole messages") }
-    package func sendRest(_ part: RawSpan) { unreachable("this transport takes only whole messages") }
+    package var pieceBytes: Int { LongReads.largePieceWeight }
 }
 
 /// The service's end of a stream.
@@ -105,6 +103,7 @@ package final class ClientAPI {
     deinit {
         tether.cut()
         member.watches = nil
+        member.sendLarge = { _, _, _ in }
     }
 
     var state: StateMachine { member.state }
@@ -336,7 +335,6 @@ final class GRPCOutlet: StreamOutlet {
     }
 
     func send(_ encode: (inout Bytes) -> Void) -> Int? { server.send(call, encode) }
-    var takesParts: Bool { true }
     func begin(rest: Int, _ encode: (inout Bytes) -> Void) { server.begin(call, rest: rest, encode) }
     func sendRest(_ part: RawSpan) { server.sendRest(call, part) }
     func finish(_ status: GRPCStatus) {

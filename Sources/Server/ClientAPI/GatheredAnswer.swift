@@ -1,5 +1,5 @@
-// Makes a large answer for those who need all of it at once: transactions in JSON, and calls through WebSockets. It takes the memory of the
-// whole answer, but others are served in between.
+// Makes a large answer for a caller inside the server, who needs all of it at once. It takes the memory of the whole answer, but others
+// are served in between.
 
 import Foundations
 import GRPC
@@ -12,17 +12,16 @@ final class GatheredAnswer: LongRead {
     private var isMeasured = false
     private var bytes: Bytes
 
-    let connection: Int32
+    var connection: Int32 { -1 }
     var queuedBytes: Int { bytes.count }
     var revision: Int64? { rest.revision }
 
     /// `beginning`: what was made already.
-    init(_ api: ClientAPI, _ caller: Caller, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+    init(_ api: ClientAPI, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
         self.api = api
         self.reply = reply
         self.rest = rest
         bytes = beginning
-        connection = caller.call?.connection ?? -1
     }
 
     func goOn() -> Bool {

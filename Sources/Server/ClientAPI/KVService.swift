@@ -12,6 +12,7 @@ import Wire
 
 extension ClientAPI {
     func addKV() {
+        member.sendLarge = { [unowned self] reply, beginning, rest in sendLarge(reply, beginning, rest) }
         add("/etcdserverpb.KV/Range") { [unowned self] caller, message, reply in range(caller, message, reply) }
         add("/etcdserverpb.KV/Put") { [unowned self] caller, message, reply in put(caller, message, reply) }
         add("/etcdserverpb.KV/DeleteRange") { [unowned self] caller, message, reply in deleteRange(caller, message, reply) }
@@ -53,93 +54,60 @@ extension ClientAPI {
     }
 
     func answerNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        switch reply {
-        case .call(let call):
-            begin(call, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
-                try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
-            }
-        case .noted(let call, let note):
-            toldRange(caller, message, call) { [member] in member.accessLog?.end(note, answerBytes: $0, $1) }
-        case .pieces(let taker):
-            failing(reply) { () throws(GRPCStatus) in
-                var output: Bytes = []
-                let rest = try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
-                if rest != nil { try admitLargeRead(caller) }
-                if let rest { taker.rest(output, rest) } else { taker.whole(.success(output)) }
-            }
-        case .told(let call): toldRange(caller, message, call)
-        default:
-            failing(reply) { () throws(GRPCStatus) in
-                try gather(caller, reply) { (output) throws(GRPCStatus) in
-                    try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
-                }
-            }
+        if case .told(let told) = reply { told.tellAll { $0.reading() } }
+        read(caller, reply, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
+            try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
         }
     }
 
-    /// Sends what `make` appends, and then the rest that it returns, if the client may have such an answer now. `end`: is told of the
-    /// beginning, or why there is none.
-    private func begin(
-        _ call: Call, isLarge: Bool, _ end: (_ answerBytes: Int, GRPCStatus?) -> Void = { _, _ in },
-        _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?
-    ) {
-        var rest: AnswerRest?
+    /// Sends what `make` appends, and then the rest that it returns, if the client may have such an answer now.
+    @inline(__always)
+    private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?) {
+        guard let call = reply.call else {
+            return failing(reply) { () throws(GRPCStatus) in
+                var output: Bytes = []
+                guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
+                try admitLargeRead(caller)
+                reply.began(member.accessLog, answerBytes: output.count, nil)
+                sendLarge(reply, output, rest)
+            }
+        }
+        var (rest, bytes): (AnswerRest?, Int) = (nil, 0)
+        var (failure, isWanted): (GRPCStatus?, Bool) = (nil, false)
         server.replyOrFail(call, isLarge: isLarge) { (output) throws(GRPCStatus) in
             let start = output.count
+            isWanted = true
             do throws(GRPCStatus) {
                 let made = try make(&output)
                 if made != nil { try admitLargeRead(from: call.connection) }
-                rest = made
+                (rest, bytes) = (made, output.count - start)
             } catch {
-                end(0, error)
+                failure = error
                 throw error
             }
-            end(output.count - start, nil)
-            if isLarge { longReads.noteAnswered(output.count - start) }
             return rest == nil
         }
+        if isLarge { longReads.noteAnswered(bytes) }
         if let rest { longReads.begin(LargeAnswer(self, call, rest)) }
+        if case .call = reply { return }
+        reply.began(member.accessLog, answerBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
     }
 
-    /// The same for who needs the whole answer at once.
-    private func gather(
-        _ caller: Caller, _ reply: Reply, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?
-    ) throws(GRPCStatus) {
-        var output: Bytes = []
-        guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
-        try admitLargeRead(caller)
-        longReads.begin(GatheredAnswer(self, caller, reply, output, rest))
-    }
-
-    /// The same for who wants to know of it. Of a large answer the beginning counts: it may take the client minutes to read the rest.
-    private func toldRange(_ caller: Caller, _ message: RawSpan, _ told: ToldCall) {
-        told.tellAll { $0.reading() }
-        let target = told.target
-        func end(_ answerBytes: Int, _ failure: GRPCStatus?) { told.tellAll { $0.end(answerBytes: answerBytes, failure) } }
-        switch target {
-        case .call(let call): toldRange(caller, message, call, end)
-        case .pieces(let taker):
-            let toldTaker = PieceTaker { result in
-                told.tellAll { $0.end(result) }
-                taker.whole(result)
-            } rest: { beginning, rest in
-                end(beginning.count, nil)
-                taker.rest(beginning, rest)
+    /// Those who want to know of the call must have been told.
+    private func sendLarge(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+        switch reply {
+        case .call(let call), .noted(let call, _):
+            var isWanted = false
+            server.replyOrFail(call, isLarge: true) { (output) throws(GRPCStatus) in
+                output += beginning
+                isWanted = true
+                return false
             }
-            answerNow(caller, message, .pieces(toldTaker))
-        default:
-            answerNow(
-                caller, message,
-                .body { [unowned self] result in
-                    told.tellAll { $0.end(result) }
-                    member.respond(target, result)
-                })
-        }
-    }
-
-    private func toldRange(_ caller: Caller, _ message: RawSpan, _ call: Call, _ end: (_ answerBytes: Int, GRPCStatus?) -> Void) {
-        begin(call, isLarge: hasRangeEnd(message), end) { (output) throws(GRPCStatus) in
-            try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
+            if isWanted { longReads.begin(LargeAnswer(self, call, rest)) }
+        case .pieces(let taker): taker.rest(beginning, rest)
+        case .body: longReads.begin(GatheredAnswer(self, reply, beginning, rest))
+        case .told(let told): sendLarge(told.target, beginning, rest)
+        case .nobody: break
         }
     }
 
@@ -208,21 +176,34 @@ extension ClientAPI {
         }
     }
 
-    private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
+    /// `compares`: they are of very many keys, and were evaluated in slices.
+    private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: SettledCompares? = nil) {
         do throws(GRPCStatus) {
             guard let read = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) else {
                 let plain = try decode(TxnRequest.self, message).encoded()
                 return txn(caller, plain.rawSpan, reply, isSettled: isSettled)
             }
             let identity = try identify(caller)
-            if read.facts.isReadOnly {
-                if isSettled || member.readsAtOnce || read.facts.isSerializable {
-                    return try readOnlyTxn(caller, message, identity, reply)
-                }
+            let facts = read.facts
+            if facts.isReadOnly, !isSettled, !member.readsAtOnce, !facts.isSerializable {
                 try state.authoriseTxn(message, identity, atApply: false)
                 return later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
-            try state.checkTxnProposal(message, identity, read.facts)
+            if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
+                state.keysVisited(byTxn: message) >= LongEntry.keysMin
+            {
+                try state.authoriseTxn(message, identity, atApply: false)
+                let work = try LongCompares(self, reply.call ?? caller.call, message) { [unowned self] message, compares in
+                    txn(caller, message, reply, isSettled: isSettled, compares: compares)
+                }
+                return longReads.resume(work)
+            }
+            if facts.isReadOnly {
+                return self.read(caller, reply, isLarge: false) { (output) throws(GRPCStatus) in
+                    try state.readOnlyTxn(message, identity, compares: compares, weightMax: longReads.beginningWeight, into: &output)
+                }
+            }
+            try state.checkTxnProposal(message, identity, facts, compares: compares)
             try spend(read.facts.cost)
             if !member.quotas.isEmpty, let promised = try promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
                 return member.propose(read.checked, identity: identity, promised)
@@ -241,29 +222,6 @@ extension ClientAPI {
         let mayComeTrue = error == EtcdError.permissionDenied || error == EtcdError.futureRevision || error.code == .failedPrecondition
         guard mayComeTrue, !isSettled, !member.readsAtOnce else { return member.respond(reply, .failure(error)) }
         later(message, reply, again)
-    }
-
-    private func readOnlyTxn(_ caller: Caller, _ message: RawSpan, _ identity: Identity, _ reply: Reply) throws(GRPCStatus) {
-        if state.keysVisited(byReading: message) >= LongEntry.keysMin {
-            let weightMax = longReads.beginningWeight
-            guard let call = reply.call else {
-                return try gather(caller, reply) { (output) throws(GRPCStatus) in
-                    try state.openReadOnlyTxn(message, identity, weightMax: weightMax, into: &output)
-                }
-            }
-            return begin(call, isLarge: true, { reply.began(member.accessLog, answerBytes: $0, $1) }) { (output) throws(GRPCStatus) in
-                try state.openReadOnlyTxn(message, identity, weightMax: weightMax, into: &output)
-            }
-        }
-        if case .call(let call) = reply {
-            return server.replyOrFail(call) { (output) throws(GRPCStatus) in
-                try state.readOnlyTxn(message, identity, into: &output)
-                return true
-            }
-        }
-        var output: Bytes = []
-        try state.readOnlyTxn(message, identity, into: &output)
-        member.respond(reply, .success(output))
     }
 
     /// Refuses a write that would exceed the quota. The first refusal raises the alarm.

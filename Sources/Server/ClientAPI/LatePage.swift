@@ -18,7 +18,7 @@ final class LatePage: SlicedWork {
     /// Nil when it need not wait, or when too much waits already.
     init?(_ api: ClientAPI, _ caller: Caller, _ message: RawSpan, _ reply: Reply) {
         guard reply.call != nil, api.waitingBytes + message.byteCount <= ClientAPI.waitingBytesMax,
-            api.state.pairsListed(by: message) >= LatePage.pairsMin
+            api.state.keysVisited(byRange: message) >= LatePage.pairsMin
         else { return nil }
         api.waitingBytes += message.byteCount
         self.api = api

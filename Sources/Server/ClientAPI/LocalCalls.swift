@@ -154,6 +154,8 @@ final class LocalWatch: StreamOutlet {
     private var stream: WatchStream?
     private let take: (WatchResponse) -> Void
     private(set) var isClosed = false
+    /// A message that comes in parts, and how many of its bytes are missing.
+    private var gathered: (bytes: Bytes, rest: Int) = ([], 0)
 
     init(_ api: ClientAPI, _ caller: Caller, _ create: WatchCreateRequest, _ take: @escaping (WatchResponse) -> Void) {
         self.api = api
@@ -174,8 +176,22 @@ final class LocalWatch: StreamOutlet {
         return 0
     }
 
-    func finish(_ status: GRPCStatus) {}
-    func notifyWritable() {}
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) {
+        gathered = ([], rest)
+        encode(&gathered.bytes)
+        sendIfWhole()
+    }
+
+    func sendRest(_ part: RawSpan) {
+        gathered.bytes.append(part)
+        gathered.rest -= part.byteCount
+        sendIfWhole()
+    }
+
+    private func sendIfWhole() { if gathered.rest == 0 { _ = send { swap(&$0, &gathered.bytes) } } }
+
+    func finish(_ status: GRPCStatus) { _ = send { WatchResponse(canceled: true, cancelReason: status.message).append(to: &$0) } }
+    func notifyWritable() { api.member.loop.schedule(after: 0) { [weak self] in self?.stream?.writable() } }
     var connection: Int32 { -1 }
     var queuedBytes: Int { 0 }
 

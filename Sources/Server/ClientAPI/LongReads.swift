@@ -59,7 +59,7 @@ final class LongReads {
     /// How many pieces each of them has to read.
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
     /// What was answered at once in one turn.
-    private var answered = (turn: UInt64(0), bytes: 0)
+    private var answered = (turn: UInt64(0), since: UInt64(0), bytes: 0)
     /// The answers to which these pieces belong. Without them, a compaction could delete what is still to be read.
     private var beingRead: [ObjectIdentifier: (rest: AnswerRest, pieces: Int)] = [:]
 
@@ -74,18 +74,24 @@ final class LongReads {
 
     /// The part of an answer that is built at once. A smaller answer is not a long read at all. See `RangeOptions.weight`.
     var beginningWeight: Int { arePiecesLarge ? 1 << 20 : 64 << 10 }
-    var pieceWeight: Int { arePiecesLarge ? 256 << 10 : 32 << 10 }
+    var pieceWeight: Int { arePiecesLarge ? LongReads.largePieceWeight : 32 << 10 }
+    static let largePieceWeight = 256 << 10
 
     /// Answers of this size together are all that others should wait for. Further large ones follow one by one (`LatePage`).
     private static let answeredMax = 512 << 10
 
     func noteAnswered(_ bytes: Int) {
-        if answered.turn != member.loop.turns { answered = (member.loop.turns, 0) }
+        if answered.turn != member.loop.turns { answered = (member.loop.turns, Linux.Clock.monotonic(), 0) }
         answered.bytes += bytes
     }
 
     /// Whoever comes while others wait for their turn waits as well.
-    var hasAnsweredEnough: Bool { isDue || (answered.bytes >= LongReads.answeredMax && answered.turn == member.loop.turns) }
+    var hasAnsweredEnough: Bool {
+        if isDue { return true }
+        guard answered.turn == member.loop.turns else { return false }
+        // A small answer can be much work: a count in the past, or the first of a sorted list.
+        return answered.bytes >= LongReads.answeredMax || Linux.Clock.monotonic() &- answered.since > LongReads.sliceNanoseconds
+    }
 
     func begin(_ read: any LongRead) {
         let now = member.loop.now
@@ -107,7 +113,7 @@ final class LongReads {
     /// Those of a client, over all of its connections.
     func count(of client: PeerIdentity) -> Int {
         open.values.count { read in
-            guard let peer = server.peer(ofConnection: read.read.connection) else { return false }
+            guard !(read.read is WatchBacklog), let peer = server.peer(ofConnection: read.read.connection) else { return false }
             return peer.commonName == client.commonName && (client.commonName != nil || peer.host == client.host)
         }
     }
@@ -145,7 +151,8 @@ final class LongReads {
     }
 
     private func slice() {
-        let end = Linux.Clock.monotonic() + LongReads.sliceNanoseconds
+        let began = Linux.Clock.monotonic(), end = began + LongReads.sliceNanoseconds
+        defer { member.turns.note("pieces of large answers", Linux.Clock.monotonic() - began) }
         repeat {
             next()
             // Pieces leave at once, while they are in the processor's cache. A read with room for more continues in this slice.

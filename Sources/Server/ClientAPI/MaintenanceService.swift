@@ -129,7 +129,7 @@ extension ClientAPI {
         guard kv === state.kv else { return done(.failure(EtcdError.timeout)) }
         var job = job
         do throws(KeyValueError) {
-            if let result = try kv.hashStep(&job, budget: 20_000) {
+            if let result = try kv.hashStep(&job, budget: 2_000) {
                 done(.success(result))
             } else {
                 let next = job

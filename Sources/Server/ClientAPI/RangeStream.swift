@@ -11,14 +11,16 @@ final class RangeStream: ServiceStream, LongRead {
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var cursor: RangeCursor?
+    /// A large answer that cannot be split into messages.
+    private var single: AnswerInParts?
     /// The store's revision when the read began, which all parts of the answer show.
     private var shownRevision: Int64 = 0
     private var keysMax = 10
     private var hasStarted = false
     private var isOver = false
+    /// Room is also told unasked, while the next piece has its turn already.
+    private var waitsForRoom = false
 
-    /// The weight of one message; see `RangeOptions.weight`.
-    private static let pieceWeight = 1 << 20
     private static let queuedMax = 1 << 20
 
     init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
@@ -30,6 +32,8 @@ final class RangeStream: ServiceStream, LongRead {
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
     var revision: Int64? { cursor?.revision }
+    /// The weight of one message; see `RangeOptions.weight`.
+    private var pieceWeight: Int { 4 * outlet.pieceBytes }
 
     func message(_ message: RawSpan) {
         guard !hasStarted else { return }
@@ -60,7 +64,7 @@ final class RangeStream: ServiceStream, LongRead {
 
     private func begin(_ request: borrowing RangeRequestView, _ options: RangeOptions) throws {
         try api.state.authoriseRange(request, try api.identify(caller))
-        if options.countOnly || options.target != .key { return try answerAtOnce(request) }
+        if options.countOnly || options.target != .key { return try answerInOne(request) }
         try api.admitLargeRead(from: connection)
         shownRevision = api.state.kv.visibleRevision
         cursor = try api.state.kv.openRange(request.key, request.rangeEnd, options)
@@ -68,10 +72,14 @@ final class RangeStream: ServiceStream, LongRead {
     }
 
     /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
-    private func answerAtOnce(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
+    private func answerInOne(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
         var body: Bytes = []
-        try api.state.answerRange(request, into: &body)
-        if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil { end(.ok) }
+        if let rest = try api.state.answerRange(request, weightMax: min(pieceWeight, api.longReads.beginningWeight), into: &body) {
+            try api.admitLargeRead(from: connection)
+            single = AnswerInParts(api, outlet, body, rest) { [weak self] in self?.end($0) }
+        } else if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil {
+            end(.ok)
+        }
     }
 
     private func failed(_ error: any Error) {
@@ -84,7 +92,7 @@ final class RangeStream: ServiceStream, LongRead {
         guard !isOver, var reading = cursor else { return false }
         var pairs: Bytes = []
         do throws(KeyValueError) {
-            _ = try api.state.kv.read(&reading, keysMax: keysMax, weightMax: RangeStream.pieceWeight, into: &pairs)
+            _ = try api.state.kv.read(&reading, keysMax: keysMax, weightMax: pieceWeight, into: &pairs)
         } catch {
             end(GRPCStatus(error))
             return false
@@ -106,6 +114,7 @@ final class RangeStream: ServiceStream, LongRead {
         if pairs.count < api.member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
         if pairs.count > api.member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
         if queued <= RangeStream.queuedMax { return true }
+        waitsForRoom = true
         outlet.notifyWritable()
         return false
     }
@@ -124,8 +133,14 @@ final class RangeStream: ServiceStream, LongRead {
         isOver = true
         // Compactions no longer have to keep this revision.
         cursor = nil
+        single.take()?.cancel()
         api.longReads.end(self)
     }
 
-    func writable() { if !isOver && cursor != nil { api.longReads.resume(self) } }
+    func writable() {
+        single?.writable()
+        guard waitsForRoom, !isOver else { return }
+        waitsForRoom = false
+        api.longReads.resume(self)
+    }
 }

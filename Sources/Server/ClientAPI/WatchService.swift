@@ -20,6 +20,9 @@ package final class WatchService: WatchSink {
     /// A member may deliver a million events a second.
     private var times = SampledTimes()
 
+    /// What was copied to streams in one turn.
+    private var copied = (turn: UInt64(0), bytes: 0)
+
     init(_ api: ClientAPI) { self.api = api }
 
     package var streamCount: Int { streams.count }
@@ -29,6 +32,14 @@ package final class WatchService: WatchSink {
         nextTag += 1
         streams[tag] = stream
         return tag
+    }
+
+    /// Whether this turn has the time to copy so many bytes of events. Small ones cost less to copy than to keep for later.
+    func mayCopy(_ bytes: Int) -> Bool {
+        if bytes < 4 << 10 { return true }
+        if copied.turn != api.member.loop.turns { copied = (api.member.loop.turns, 0) }
+        copied.bytes += bytes
+        return copied.bytes <= 1 << 20
     }
 
     func remove(_ tag: UInt64) { streams[tag] = nil }
@@ -73,9 +84,9 @@ final class WatchStream: ServiceStream {
     private var tag: UInt64 = 0
     private var queued = 0
     private var isOver = false
-    /// What is being sent piece by piece, one after the other, and answers that have to wait until then.
-    private var large = Deque<LargeEvents>()
-    private var waiting: [WatchResponse] = []
+    /// While there is one, everything goes through it, so that the order is kept.
+    private var backlog: WatchBacklog?
+    private let pieceBytes: Int
     private var progressTimer: TimerID?
     /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
     private var user: Bytes?
@@ -84,6 +95,7 @@ final class WatchStream: ServiceStream {
         self.api = api
         self.caller = caller
         self.outlet = outlet
+        pieceBytes = outlet.pieceBytes
         number = 0
         tag = api.watchService.add(self)
         number = api.member.hub.open(tag: tag)
@@ -94,6 +106,9 @@ final class WatchStream: ServiceStream {
 
     func message(_ message: RawSpan) {
         guard !isOver else { return }
+        guard backlog?.bytes ?? 0 < 16 * WatchService.queueBytesMax else {
+            return end(GRPCStatus(.resourceExhausted, "covey: this stream goes on asking, but does not read its answers"))
+        }
         let request: WatchRequest
         do { request = try WatchRequest(decoding: message) } catch {
             return end(EtcdError.undecodableRequest("\(error)"))
@@ -167,10 +182,11 @@ final class WatchStream: ServiceStream {
         var response = WatchResponse()
         response.header = api.header()
         fill(&response)
-        if large.isEmpty { send(response) } else { waiting.append(response) }
+        send(response)
     }
 
     private func send(_ response: WatchResponse) {
+        if let backlog { return backlog.add(response.encoded(), .none) }
         queued = api.watchService.measured(\.serverWatchControlSeconds) { outlet.send { response.append(to: &$0) } ?? 0 }
     }
 
@@ -178,14 +194,13 @@ final class WatchStream: ServiceStream {
 
     func deliver(_ delivery: WatchDelivery) -> Bool {
         guard !isOver else { return true }
-        // Several watchers of a stream may wait for the same events, which takes no more memory.
-        if case .events(let block, let cuts) = delivery.content, large.first?.block === block { return begin(delivery, block, cuts) }
-        guard large.isEmpty, queued < WatchService.queueBytesMax else {
+        guard hasRoom(for: delivery) else {
             // The queue may have emptied in the meantime.
             outlet.notifyWritable()
             return false
         }
         switch delivery.content {
+        case .progress where backlog != nil: postpone(delivery, .none)
         case .progress: send(delivery, [], 0..<0, isFragment: false)
         case .compacted(let revision):
             var response = WatchResponse()
@@ -193,10 +208,14 @@ final class WatchStream: ServiceStream {
             response.watchId = delivery.watchID
             response.canceled = true
             response.compactRevision = revision
-            queued = outlet.send { response.append(to: &$0) } ?? 0
+            send(response)
+        case .stored(let events): postpone(delivery, .stored(events))
         case .events(let block, let cuts):
             let bytes = block.bytes
-            if bytes.count > LargeEvents.bytesMin, outlet.takesParts { return begin(delivery, block, cuts) }
+            guard backlog == nil, bytes.count <= pieceBytes, api.watchService.mayCopy(bytes.count) else {
+                postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
+                break
+            }
             var start = 0
             for cut in cuts {
                 send(delivery, bytes, start..<cut, isFragment: true)
@@ -219,31 +238,36 @@ final class WatchStream: ServiceStream {
     private func appendHead(_ delivery: WatchDelivery, isFragment: Bool, to output: inout Bytes) {
         api.state.appendHeader(revision: delivery.revision, to: &output)
         if delivery.watchID != 0 { output.appendWire(2, delivery.watchID) }
-        if isFragment { output.appendWire(7, UInt64(1)) }
+        if isFragment { WatchStream.markFragment(&output) }
     }
 
-    private func begin(_ delivery: WatchDelivery, _ block: WatchEventBlock, _ cuts: [Int]) -> Bool {
-        let events = LargeEvents(outlet, block, cuts: cuts) { [unowned self] isFragment in
-            var head = Bytes()
-            appendHead(delivery, isFragment: isFragment, to: &head)
-            return head
-        } _: { [unowned self] in
-            large.removeFirst()
-            if let next = large.first { return next.resume(api.longReads) }
-            queued = outlet.queuedBytes
-            for response in waiting { send(response) }
-            waiting = []
-            // There may be watchers that were refused meanwhile.
-            outlet.notifyWritable()
+    static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
+
+    private func hasRoom(for delivery: WatchDelivery) -> Bool {
+        guard let backlog else { return queued < WatchService.queueBytesMax }
+        if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
+        return backlog.bytes < WatchService.queueBytesMax
+    }
+
+    private func postpone(_ delivery: WatchDelivery, _ events: WatchBacklog.Events) {
+        if backlog == nil {
+            backlog = WatchBacklog(api, outlet) { [weak self] failure in
+                guard let self else { return }
+                backlog = nil
+                if let failure { return end(failure) }
+                queued = outlet.queuedBytes
+                // There may be watchers that were refused meanwhile.
+                outlet.notifyWritable()
+            }
         }
-        large.append(events)
-        if large.count == 1 { events.resume(api.longReads) }
-        return true
+        var head = Bytes()
+        appendHead(delivery, isFragment: false, to: &head)
+        backlog?.add(head, events)
     }
 
     func writable() {
         guard !isOver else { return }
-        if let large = large.first { return large.resume(api.longReads) }
+        if let backlog { return backlog.resume() }
         queued = 0
         if api.member.hub.isBlocked(number) {
             api.member.hub.resume(number)
@@ -272,8 +296,7 @@ final class WatchStream: ServiceStream {
     func cancelled() {
         guard !isOver else { return }
         isOver = true
-        large.first?.giveUp()
-        large = Deque()
+        backlog.take()?.cancel()
         if let progressTimer { api.member.loop.cancel(progressTimer) }
         api.member.hub.close(number)
         api.watchService.remove(tag)

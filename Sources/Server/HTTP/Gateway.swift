@@ -80,7 +80,7 @@ package final class Gateway {
         caller.call = call
         switch route.kind {
         case .unary:
-            unary(request.body, method, caller, call, deadline, listHeaders: common) { [unowned self] status, headers, body in
+            unary(request.body, method, caller, call, deadline, large: pieces(call, common)) { [unowned self] status, headers, body in
                 server.respond(call, status: status, headers: common + headers, body: body)
             }
         case .stream:
@@ -94,10 +94,10 @@ package final class Gateway {
     }
 
     /// Calls a method that has a single answer. `answer` receives the status, headers and body once, or never if the client has
-    /// gone. With `listHeaders`, a large list is sent to the client in pieces with these headers instead.
+    /// gone. A large answer goes to `large` instead.
     func unary(
         _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
-        listHeaders: [(name: String, value: String)]? = nil,
+        large: @escaping GatewayList.Send,
         _ answer: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, answer) }
@@ -107,14 +107,14 @@ package final class Gateway {
             guard message.count <= server.limits.messageBytesMax else {
                 return fail(EtcdError.messageTooLarge(message.count, limit: server.limits.messageBytesMax))
             }
-            ask(message, method, caller, call, deadline, listHeaders, answer)
+            ask(message, method, caller, call, deadline, large, answer)
         }
         if !isTaken { fail(GatewayReader.isBusy) }
     }
 
     private func ask(
         _ message: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
-        _ listHeaders: [(name: String, value: String)]?,
+        _ large: @escaping GatewayList.Send,
         _ answer: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, answer) }
@@ -150,18 +150,25 @@ package final class Gateway {
                 reader.write(message, as: method.response) { answer(200, Gateway.goodHeaders, $0) }
             }
         }
-        var reply = Reply.body(takeAnswer)
-        if let listHeaders {
-            reply = .pieces(
-                PieceTaker(takeAnswer) { [weak self] beginning, rest in
-                    guard let self, !pending.isDone else { return }
-                    pending.isDone = true
-                    if let timer = pending.timer { api.member.loop.cancel(timer) }
-                    let list = GatewayList(api, call, method.response, rest, count, until: deadline > 0 ? started + deadline : .max)
-                    list.start(beginning, listHeaders + Gateway.goodHeaders)
-                })
+        let taker = PieceTaker(takeAnswer) { [weak self] beginning, rest in
+            guard let self, !pending.isDone else { return }
+            pending.isDone = true
+            if let timer = pending.timer { api.member.loop.cancel(timer) }
+            GatewayList(api, call, method.response, rest, count, until: deadline > 0 ? started + deadline : .max, large).start(beginning)
         }
-        serve(caller, message.rawSpan, api.traced(method.path, caller, message.rawSpan, reply))
+        serve(caller, message.rawSpan, api.traced(method.path, caller, message.rawSpan, .pieces(taker)))
+    }
+
+    /// Sends a text as the pieces of an HTTP answer.
+    private func pieces(_ call: Call, _ common: [(name: String, value: String)]) -> GatewayList.Send {
+        var hasHead = false
+        return { [unowned server] text, isLast in
+            if !hasHead { server.startPieces(call, status: 200, headers: common + Gateway.goodHeaders) }
+            hasHead = true
+            guard server.sendPiece(call, text) != nil else { return false }
+            if isLast { server.endPieces(call) }
+            return true
+        }
     }
 
     private static let goodHeaders = [

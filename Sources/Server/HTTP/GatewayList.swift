@@ -1,47 +1,57 @@
-// Answers a large range through the JSON gateway piece by piece: read, converted and sent. HTTP does not need the length in
-// advance.
+// Sends a large answer through the JSON gateway piece by piece: read, converted and sent. Neither HTTP nor a WebSocket needs the length
+// in advance.
 
 import Connections
 import Foundations
 import GRPC
+import JSON
 import Linux
 import MVCC
 import State
 import Wire
 
 final class GatewayList: LongRead, CallObserver {
-    private static let queuedMax = 512 << 10
+    /// Sends a part of the text. False when the client has gone.
+    typealias Send = (_ text: Bytes, _ isLast: Bool) -> Bool
+
     /// Pieces are smaller than for gRPC, because JSON costs several times as much as copying.
-    private static let pieceShare = 4
+    static let pieceBytes = 32 << 10
+    private static let queuedMax = 512 << 10
     private static let lookInterval: UInt64 = 5_000_000
 
     private unowned let api: ClientAPI
     private let call: Call
     private let count: GatewayCount
     private let deadline: UInt64
-    private let json: ListJSON
+    private let send: Send
+    private var json: PiecewiseJSON
     private var rest: AnswerRest?
+    private var isMeasured: Bool
+    /// What was read last, and how much of it is converted.
+    private var piece: Bytes = []
+    private var converted = 0
 
     init(
-        _ api: ClientAPI, _ call: Call, _ descriptor: MessageDescriptor, _ rest: AnswerRest, _ count: GatewayCount, until deadline: UInt64
+        _ api: ClientAPI, _ call: Call, _ descriptor: MessageDescriptor, _ rest: AnswerRest, _ count: GatewayCount, until deadline: UInt64,
+        _ send: @escaping Send
     ) {
         self.api = api
         self.call = call
         self.rest = rest
         self.count = count
         self.deadline = deadline
-        json = ListJSON(descriptor)
+        self.send = send
+        json = PiecewiseJSON(descriptor)
+        isMeasured = !rest.hasInnerLengths
     }
 
     var connection: Int32 { call.connection }
     var queuedBytes: Int { api.server.queuedBytes(call) }
     var revision: Int64? { rest?.revision }
 
-    func start(_ beginning: Bytes, _ headers: [(name: String, value: String)]) {
+    func start(_ beginning: Bytes) {
+        piece = beginning
         api.server.observe(call, self)
-        api.server.startPieces(call, status: 200, headers: headers)
-        count.sent(beginning.count)
-        guard api.server.sendPiece(call, json.beginning(beginning)) != nil else { return end(.cancelled) }
         api.longReads.begin(self)
     }
 
@@ -54,21 +64,24 @@ final class GatewayList: LongRead, CallObserver {
             }
             return false
         }
-        var piece: Bytes = []
-        let isLast: Bool
         do throws(KeyValueError) {
-            isLast = try rest.next(api.state.kv, weightMax: api.longReads.pieceWeight / GatewayList.pieceShare, into: &piece)
+            if !isMeasured {
+                isMeasured = try rest.measure(api.state.kv)
+                return true
+            }
+            if converted == piece.count {
+                (piece, converted) = ([], 0)
+                _ = try rest.next(api.state.kv, weightMax: GatewayList.pieceBytes, into: &piece)
+            }
         } catch { return fail(GRPCStatus(error).code) }
-        count.sent(piece.count)
-        let text = isLast ? json.end(piece) : json.middle(piece)
-        if !text.isEmpty, api.server.sendPiece(call, text) == nil {
-            end(.cancelled)
-            return false
-        }
-        guard isLast else { return true }
-        end(.ok)
-        api.server.endPieces(call)
-        return false
+        let (piece, part) = (piece, converted..<min(piece.count, converted + GatewayList.pieceBytes))
+        converted = part.upperBound
+        count.sent(part.count)
+        let isLast = converted == piece.count && rest.isFinished
+        let text = json.text(piece.rawSpan.extracting(part), isLast: isLast)
+        if isLast { end(.ok) }
+        if !text.isEmpty, !send(text, isLast) { end(.cancelled) }
+        return self.rest != nil
     }
 
     /// The status has already been sent, so only an aborted answer can show that something is missing.
@@ -90,33 +103,8 @@ final class GatewayList: LongRead, CallObserver {
     }
 }
 
-/// The JSON of a range's answer whose message arrives in pieces, cut between pairs:
-///
-///     {"header":{...},"kvs":[{...},{...}   ,{...},{...}   ,{...}],"more":true,"count":"5"}
-struct ListJSON {
-    private static let listStart = Bytes("{\"kvs\":[".utf8)
-    private static let listEnd = Bytes("]}".utf8)
-
-    private let descriptor: MessageDescriptor
-
-    init(_ descriptor: MessageDescriptor) { self.descriptor = descriptor }
-
-    /// The start of the list; it ends with a pair.
-    func beginning(_ piece: Bytes) -> Bytes {
-        let text = Gateway.json(piece, descriptor)
-        invariant(text.suffix(2).elementsEqual(ListJSON.listEnd), "the beginning of a list ends with pairs")
-        return text.dropLast(2)
+extension PiecewiseJSON {
+    mutating func text(_ piece: RawSpan, isLast: Bool) -> Bytes {
+        do throws(WireError) { return try convert(piece, isLast: isLast) } catch { unreachable("a service's answer can be read: \(error)") }
     }
-
-    /// Contains only pairs; empty when there are none.
-    func middle(_ piece: Bytes) -> Bytes { piece.isEmpty ? [] : pairs(Gateway.json(piece, descriptor)).dropLast(2) }
-
-    /// The remaining pairs, if any, and everything that follows the list.
-    func end(_ piece: Bytes) -> Bytes {
-        let text = Gateway.json(piece, descriptor)
-        if text.starts(with: ListJSON.listStart) { return pairs(text) }
-        return Bytes("]".utf8) + (text.count > 2 ? Bytes(",".utf8) : []) + text.dropFirst()
-    }
-
-    private func pairs(_ text: Bytes) -> Bytes { Bytes(",".utf8) + text.dropFirst(ListJSON.listStart.count) }
 }

@@ -26,6 +26,8 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
     private var parser: WebSocketParser
     private var stream: GatewayStream?
     private var hasAsked = false
+    /// A part of a line was sent, and its next frame continues it.
+    private var isInMessage = false
     private var isOver = false
     /// How many messages are being read on the other thread. The next one must not overtake them.
     private var beingRead = 0
@@ -149,7 +151,11 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
             // A unary method takes a single request. Further messages are ignored.
             if hasAsked { return }
             hasAsked = true
-            gateway.unary(message, method, caller, call, deadline) { [weak self] _, _, body in
+            gateway.unary(message, method, caller, call, deadline) { [weak self] text, isLast in
+                guard let self, part(text, isLast: isLast) != nil else { return false }
+                if isLast { leave(1000, "") }
+                return true
+            } _: { [weak self] _, _, body in
                 guard let self, !isOver else { return }
                 _ = line(body)
                 leave(1000, "")
@@ -196,11 +202,12 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
 
     func start(_ status: Int) {}
 
-    func line(_ line: Bytes) -> Int? {
+    func part(_ text: Bytes, isLast: Bool) -> Int? {
         guard !isOver else { return nil }
         var bytes: Bytes = []
-        bytes.reserveCapacity(line.count + 10)
-        WebSocket.append(.text, line, to: &bytes)
+        bytes.reserveCapacity(text.count + 10)
+        WebSocket.append(isInMessage ? .continuation : .text, text, isFinal: isLast, to: &bytes)
+        isInMessage = !isLast
         return api.server.sendUpgraded(call, bytes)
     }
 

@@ -11,9 +11,13 @@ import Wire
 protocol GatewaySink: AnyObject {
     /// Called before the first line. The status is 200 unless the stream failed at once.
     func start(_ status: Int)
-    /// Sends one line, without a line break. Returns how many bytes wait for the peer; nil when it has gone.
-    func line(_ line: Bytes) -> Int?
+    /// Sends a part of a line, without a line break. Returns how many bytes wait for the peer; nil when it has gone.
+    func part(_ text: Bytes, isLast: Bool) -> Int?
     func end()
+}
+
+extension GatewaySink {
+    func line(_ line: Bytes) -> Int? { part(line, isLast: true) }
 }
 
 /// Sends lines as the pieces of one HTTP answer.
@@ -35,7 +39,7 @@ final class GatewayPieces: GatewaySink {
         server.startPieces(call, status: status, headers: headers)
     }
 
-    func line(_ line: Bytes) -> Int? { server.sendPiece(call, line + [0x0a]) }
+    func part(_ text: Bytes, isLast: Bool) -> Int? { server.sendPiece(call, isLast ? text + [0x0a] : text) }
     func end() { server.endPieces(call) }
 }
 
@@ -69,6 +73,9 @@ final class GatewayStream: StreamOutlet, CallObserver {
     private var trace: TracedStream?
     private var count: GatewayCount?
     private var hasHead = false
+    private var lastQueued = -1
+    /// A message that is sent in parts, and how many of its bytes are missing.
+    private var partial: (json: PiecewiseJSON, rest: Int)?
     private var isOver = false
 
     init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call, _ form: GatewayForm, sink: any GatewaySink) {
@@ -135,6 +142,27 @@ final class GatewayStream: StreamOutlet, CallObserver {
         return sink.line(line)
     }
 
+    var pieceBytes: Int { GatewayList.pieceBytes }
+
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) {
+        guard !isOver, rest > 0 else { return _ = send(encode) }
+        var beginning: Bytes = []
+        encode(&beginning)
+        count?.sent(beginning.count + rest)
+        sendHead(200)
+        var json = PiecewiseJSON(method.response)
+        _ = sink.part(Bytes("{\"result\":".utf8) + json.text(beginning.rawSpan, isLast: false), isLast: false)
+        partial = (json, rest)
+    }
+
+    func sendRest(_ part: RawSpan) {
+        guard !isOver, var (json, rest) = partial.take() else { return }
+        rest -= part.byteCount
+        var text = json.text(part, isLast: rest == 0)
+        if rest == 0 { text.append(UInt8(ascii: "}")) } else { partial = (json, rest) }
+        if !text.isEmpty { _ = sink.part(text, isLast: rest == 0) }
+    }
+
     private func sendHead(_ status: Int) {
         guard !hasHead else { return }
         hasHead = true
@@ -148,17 +176,21 @@ final class GatewayStream: StreamOutlet, CallObserver {
         trace = nil
         count?.ended(status.code)
         sendHead(status.isOK ? 200 : status.code.httpStatus())
+        defer { stream = nil }
+        // In the middle of a line, only an aborted answer can show that something is missing.
+        if partial != nil { return api.server.abort(call) }
         if !status.isOK { _ = sink.line(form.errorLine(status)) }
         sink.end()
-        stream = nil
     }
 
-    /// The connection sends the queued bytes at its own pace, so this looks again soon.
+    /// The connection sends the queued bytes at its own pace, so this looks again: at once while they move, otherwise soon.
     func notifyWritable() {
-        api.member.loop.schedule(after: 10_000_000) { [weak self] in
+        api.member.loop.schedule(after: queuedBytes == lastQueued ? 10_000_000 : 0) { [weak self] in
             guard let self, !isOver else { return }
-            if api.server.queuedBytes(call) < 256 * 1024 { stream?.writable() } else { notifyWritable() }
+            if queuedBytes < lastQueued { lastQueued = -1 }
+            if queuedBytes < 256 * 1024 { stream?.writable() } else { notifyWritable() }
         }
+        lastQueued = queuedBytes
     }
 
     var connection: Int32 { call.connection }

@@ -14,7 +14,8 @@ final class ApplyTimes {
     private let requests: Labelled<Histogram>
     /// The frequent kinds, two entries for each: failed and succeeded.
     private var frequent: [Times?]
-    private var mark: UInt64 = 0
+    /// When the last entry was applied.
+    private(set) var mark: UInt64 = 0
 
     private static let frequentKinds = 16
 

@@ -17,7 +17,7 @@ import Wire
 extension Member {
     func drive() {
         catchBreath()
-        goOnWithLongEntry()
+        goOnApplying()
         while !isStopped, let action = core.next() {
             perform(action)
             catchBreath()
@@ -165,30 +165,31 @@ extension Member {
 
     // MARK: Applying
 
-    /// `before`: the long entry that these come after.
+    /// `before`: the entry after which applying has paused.
     func apply(_ entries: ArraySlice<Entry>, after before: LogIndex = 0) {
         applyTimes?.begin()
+        let end = sliceEnd(least: 2_000_000)
+        var last = entries.last?.index ?? before
+        if sendLarge != nil { state.answerWeightMax = LongReads.largePieceWeight }
         // Entries that the store already has are skipped. Raft learns its own configuration from the list in the store.
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
             if entry.kind == .normal {
                 let request = Member.request(in: entry.data ?? [])
-                var start = LongStart.isNotLong
-                if let request, RequestKind.visitsRanges(request.kind) {
-                    start = beginLongEntry(entry, request, rest: entries[(place + 1)...])
-                }
-                switch start {
-                case .isNotLong: apply(entry, request)
-                case .isDone: break
-                case .rests: return
-                }
+                let isLong = request.map { RequestKind.visitsRanges($0.kind) && beginLongEntry(entry, $0) } ?? false
+                if !isLong { apply(entry, request) }
             } else {
                 applyMembership(entry)
             }
             if isStopped { return }
+            guard longEntry != nil || hub.isTelling || applyTimes?.mark ?? 0 > end else { continue }
+            unapplied = (entries[(place + 1)...], entry.index)
+            last = longEntry == nil ? entry.index : entry.index - 1
+            loop.turnAgain()
+            break
         }
-        run(core.applied(through: entries.last?.index ?? before))
-        raft.isApplyPaused = store.isBacklogged
+        run(core.applied(through: last))
+        raft.isApplyPaused = store.isBacklogged || unapplied != nil
         if isMembershipDirty { syncPeers() }
     }
 
@@ -216,7 +217,7 @@ extension Member {
         }
         if applied.hasChanges {
             if quotas.update(state.kv) { quotasChanged() }
-            if let watches, !isLong { hub.notify(state.kv, watches) }
+            if let watches { hub.notify(state.kv, watches) }
         }
         perform(applied.effect, entry)
         if !data.isEmpty, request.map({ $0.kind == RequestKind.legacy }) ?? true { legacyIndex = entry.index }
@@ -247,13 +248,12 @@ extension Member {
 
     private func succeed(_ reply: Reply, _ hasChanges: Bool) {
         switch reply {
-        case .call(let call): server?.reply(call) { $0.append(contentsOf: output) }
         case .noted(let call, let note):
             accessLog?.end(note, answerBytes: output.count, hasChanges: hasChanges)
-            server?.reply(call) { $0.append(contentsOf: output) }
-        case .body(let body): body(.success(output))
-        case .pieces(let taker): taker.whole(.success(output))
-        case .nobody: break
+            succeed(.call(call), hasChanges)
+        case .call(let call) where state.answerRest == nil: server?.reply(call) { $0.append(contentsOf: output) }
+        case .call, .body, .pieces, .nobody:
+            if let rest = state.answerRest.take() { sendLarge?(reply, output, rest) } else { respond(reply, .success(output)) }
         case .told(let call):
             call.applied(hasChanges: hasChanges)
             call.end(answerBytes: output.count, nil)

@@ -64,15 +64,15 @@ extension Member {
     func batchCommitted(_ number: UInt64, generation: Int, _ error: StoreError?) {
         guard !isStopped, generation == storeGeneration else { return }
         if let error { return halt("\(error)") }
-        if longEntry?.isApplied != true { forgetStored(number) }
+        forgetStored(number)
         for body in core.batches.committed(number) { body() }
-        if raft.isApplyPaused && !store.isBacklogged && longEntry == nil { raft.isApplyPaused = false }
+        if raft.isApplyPaused && !store.isBacklogged && unapplied == nil { raft.isApplyPaused = false }
         forgetEntries()
         if let file = snapshots.take(storedThrough: storedIndex) { write(file) }
     }
 
     /// Drops the copies in memory of what the store has.
-    func forgetStored(_ number: UInt64) {
+    private func forgetStored(_ number: UInt64) {
         // The store's thread has them as well. Whoever comes last gives the memory back, which should not be this one.
         if let memory = state.batchCommitted(number) { transfers.run(loop, { _ = memory }) {} }
     }
@@ -219,7 +219,9 @@ extension Member {
     func catchUpSlice() {
         guard hub.hasLagging, let watches else { return }
         let began = Linux.Clock.monotonic()
-        if !hub.catchUp(state.kv, watches) { loop.turnAgain() }
+        let end = sliceEnd(least: 300_000)
+        while !hub.catchUp(state.kv, watches), Linux.Clock.monotonic() < end {}
+        if hub.hasLagging { loop.turnAgain() }
         turns.note("history for watchers", Linux.Clock.monotonic() &- began)
     }
 }

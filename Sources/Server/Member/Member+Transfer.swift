@@ -118,7 +118,7 @@ extension Member {
             } catch { return halt("cannot keep a received snapshot: \(error)") }
         }
         // Entries that wait behind a long one may change the members. Raft must not learn of that after the newer list in this snapshot.
-        finishLongEntries()
+        finishApplying()
         if isStopped { return }
         received = (snapshot.metadata.index, kept)
         raft.step(message)

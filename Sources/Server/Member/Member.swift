@@ -104,6 +104,8 @@ package final class Member {
     /// Who wants to know which keys go with a lease that has ended.
     var accessLog: AccessLog?
     var followExpiry: () -> Reply = { .nobody }
+    /// Sends the beginning of an entry's answer, and then its rest. Without it, answers are made at once.
+    var sendLarge: ((Reply, Bytes, AnswerRest) -> Void)?
     package var onLeaderChanged: () -> Void = {}
     package var onVersionChanged: () -> Void = {}
     package var onCompacted: (Int64) -> Void = { _ in }
@@ -140,6 +142,10 @@ package final class Member {
     var held: HeldBreath?
     /// The entry that is being applied in slices.
     var longEntry: LongEntry?
+    /// Committed entries that wait while applying pauses, and the one before them.
+    var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
+    /// How long this turn has read and answered requests.
+    private(set) var requestsTook: UInt64 = 0
     var turns = TurnTimes()
     /// When the current compaction was accepted; 0 when there is none.
     var compactionStarted: UInt64 = 0
@@ -279,8 +285,7 @@ package final class Member {
         syncPeers()
         quotas.reload(state.kv)
         // What is known to be committed, a new cluster's member list to begin with, says who votes.
-        drive()
-        finishLongEntries()
+        driveToTheEnd()
         if isStopped { return }
         remembrance.begin()
         if isAlone {
@@ -377,7 +382,8 @@ package final class Member {
 
     private func turn() {
         guard !isStopped else { return }
-        turns.note("requests", setClock() &- loop.now)
+        requestsTook = setClock() &- loop.now
+        turns.note("requests", requestsTook)
         core.proposals.offer(to: &core.raft)
         askForReads()
         drive()
@@ -579,8 +585,7 @@ package final class Member {
     /// Writes what is left and releases the disk. Nothing is served after this.
     package func stop() {
         guard !isStopped else { return }
-        drive()
-        finishLongEntries()
+        driveToTheEnd()
         transport?.flush()
         do throws(LogError) { try log.sync() } catch { report("cannot write the log while stopping", [("error", "\(error)")]) }
         submitBatch(force: true)

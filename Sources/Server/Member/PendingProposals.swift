@@ -45,9 +45,6 @@ package struct PendingProposals<Waiter> {
         return id
     }
 
-    /// Whether somebody waits for this id.
-    package func isWaiting(_ id: UInt64) -> Bool { index(of: id).map { slots[$0]?.waiter != nil } ?? false }
-
     /// Removes and returns the waiter for an id.
     package mutating func take(_ id: UInt64) -> Waiter? {
         guard let index = index(of: id), let waiter = slots[index]?.waiter else { return nil }

@@ -163,6 +163,7 @@ enum MVCCBench {
             store.put(key.rawSpan, value.rawSpan, lease: 0)
             store.endWrite()
             hub.notify(store, sink)
+            while hub.isTelling { hub.tellMore(store, sink) }
             if i % 1000 == 999 { commit(store, disk) }
         }
         commit(store, disk)

@@ -131,6 +131,7 @@ extension Host {
         world.applied(entry.index, requestID, result, answer, node.state, by: id)
         if let done { done(result.hasFailed ? .refused : .done(answer)) }
         if result.hasChanges { hub.notify(node.state.kv, self) }
+        while hub.isTelling { hub.tellMore(node.state.kv, self) }
         guard case .termBegan = result.effect else { return }
         node.reads.askAgain(&node.raft, now: now)
         if world.breakage == .forgetsLeases { node.state.lessor.demote() }

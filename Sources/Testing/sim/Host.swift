@@ -87,6 +87,8 @@ final class Host {
         marks = LogMarks(
             every: LogIndex(world.plan.snapshotEvery), filesKept: 2, lastIndex: disk.newestMark.index, indexes: [disk.newestMark.index])
         hub = WatchHub(seed: world.random.next())
+        // For every other member, two changes are a large revision.
+        if id.rawValue % 2 == 0 { hub.sliceWeight = 250 }
         isInstalling = false
         isTurnScheduled = false
         pausedUntil = 0

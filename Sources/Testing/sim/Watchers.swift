@@ -119,10 +119,15 @@ extension World {
             call(teller.id, after: Int.random(in: 500...50_000, using: &random)) { $0.resume(stream) }
             return false
         }
-        switch delivery.content {
-        case .events(let block, _):
+        func hear(_ block: WatchEventBlock) {
             guard let response = try? WatchResponse(decoding: block.bytes) else { fail("\(teller.id) sends events that cannot be read") }
             watchers[number].hears(response.events, history)
+        }
+        switch delivery.content {
+        case .events(let block, _): hear(block)
+        case .stored(let events):
+            guard let block = try? events.whole(teller.node!.state.kv) else { fail("\(teller.id) has lost events that it announced") }
+            hear(block)
         case .progress: watchers[number].hears(progress: delivery.revision, history)
         case .compacted(let revision): watchers[number].hears(compacted: revision, history)
         }

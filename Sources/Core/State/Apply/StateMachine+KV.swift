@@ -28,8 +28,7 @@ extension StateMachine {
             let result = try kv.range(
                 request.key, request.rangeEnd, RangeOptions(request), weightMax: weightMax, into: &output)
             if let rest = result.rest { return AnswerRest(rest.cursor) }
-            FieldBytes.number(0x18, result.more ? 1 : 0, &output)
-            FieldBytes.number(0x20, UInt64(result.count), &output)
+            result.appendCounts(to: &output)
             return nil
         } catch {
             output.removeSubrange(start...)
@@ -67,14 +66,18 @@ extension StateMachine {
         var previous: Bytes = []
         swap(&previous, &scratch)
         kv.beginWrite()
-        let deleted = kv.deleteRange(
-            request.key, request.rangeEnd, previousField: isAwaited && request.prevKv ? 0x1a : nil, previous: &previous)
+        var rest: AnswerRest?
+        if isAwaited && request.prevKv {
+            rest = kv.listPrevious(request.key, request.rangeEnd, field: 0x1a, weightMax: answerWeightMax, into: &previous)
+        }
+        let deleted = kv.deleteRange(request.key, request.rangeEnd)
         attachLeases()
         kv.endWrite()
         if isAwaited {
             header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
             FieldBytes.number(0x10, UInt64(deleted), &output)
             output.append(contentsOf: previous)
+            answerRest = rest
         }
         previous.removeAll(keepingCapacity: previous.capacity <= 1 << 16)
         swap(&previous, &scratch)
@@ -89,15 +92,15 @@ extension StateMachine {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         if alarms.isOutOfSpace && hasDirectPut(request) { throw EtcdError.noSpace }
         try authoriseTxn(request, identity, atApply: true)
-        let ranges = TxnRanges(areChecked: false, areAnswered: isAwaited)
-        try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
+        let ranges = TxnRanges(areChecked: false, areAnswered: isAwaited, weightMax: answerWeightMax)
+        answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
             try kv.txn(request, ranges: ranges, leaseExists: { lessor.contains(LeaseID($0)) }, changed: attachLeases, into: &body)
         }
     }
 
     private func runTxn(
-        isAnswered: Bool = true, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
-    ) throws(GRPCStatus) {
+        isAnswered: Bool = true, revision: Int64? = nil, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
+    ) throws(GRPCStatus) -> AnswerRest? {
         var body: Bytes = []
         swap(&body, &scratch)
         defer {
@@ -108,42 +111,38 @@ extension StateMachine {
             let outcome = try run(&body)
             if isAnswered {
                 if let error = outcome.rangeError { throw error }
-                header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
+                header.append(revision: revision ?? kv.currentRevision, term: raftTerm, to: &output)
                 output.append(contentsOf: body)
             }
+            return outcome.rest
         } catch {
             throw GRPCStatus(error)
         }
     }
 
     /// Answers a transaction that contains only ranges (`TxnFacts.isReadOnly`) from the applied state.
+    /// `weightMax`: as in `range`.
+    @discardableResult
     package func readOnlyTxn(
-        _ request: RawSpan, _ identity: Identity, into output: inout Bytes
-    ) throws(GRPCStatus) {
+        _ request: RawSpan, _ identity: Identity, compares: SettledCompares? = nil, weightMax: Int = .max, into output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
         try authoriseTxn(request, identity, atApply: false)
-        try runTxn(&output) { body throws(KeyValueError) in try kv.readOnlyTxn(request, into: &body) }
-    }
-
-    /// The same for one that lists very much: the returned value produces what follows the header.
-    package func openReadOnlyTxn(
-        _ request: RawSpan, _ identity: Identity, weightMax: Int, into output: inout Bytes
-    ) throws(GRPCStatus) -> AnswerRest {
-        try authoriseTxn(request, identity, atApply: false)
-        let start = output.count
-        header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
-        do throws(KeyValueError) { return try kv.openReadOnlyTxn(request, weightMax: weightMax) } catch {
-            output.removeSubrange(start...)
-            throw GRPCStatus(error)
+        return try runTxn(revision: compares?.revision, &output) { body throws(KeyValueError) in
+            try kv.readOnlyTxn(request, compares: compares, weightMax: weightMax, into: &body)
         }
     }
 
     /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the
     /// branch that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read
     /// and ask again before refusing it.
-    package func checkTxnProposal(_ request: RawSpan, _ identity: Identity, _ facts: TxnFacts) throws(GRPCStatus) {
+    package func checkTxnProposal(_ request: RawSpan, _ identity: Identity, _ facts: TxnFacts, compares: SettledCompares? = nil)
+        throws(GRPCStatus)
+    {
         try authoriseTxn(request, identity, atApply: false)
         guard facts.readsHistory else { return }
-        do { try kv.checkDirectRanges(request, leaseExists: { lessor.contains(LeaseID($0)) }) } catch { throw GRPCStatus(error) }
+        do { try kv.checkDirectRanges(request, compares: compares, leaseExists: { lessor.contains(LeaseID($0)) }) } catch {
+            throw GRPCStatus(error)
+        }
     }
 
     /// Whether either branch contains a put. Nested ones do not count.

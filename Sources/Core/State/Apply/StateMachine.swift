@@ -51,7 +51,11 @@ package final class StateMachine {
     package var clock = Clock()
     package var raftTerm: Term = 0
 
-    let header: AnswerHeader
+    /// The answer of an entry is cut at this weight. Who lowers it must take `answerRest` after each entry that is awaited.
+    package var answerWeightMax = Int.max
+    package var answerRest: AnswerRest?
+
+    package let header: AnswerHeader
     /// Empty between calls.
     var scratch: Bytes = []
     private var hasUnsavedIndex = false
