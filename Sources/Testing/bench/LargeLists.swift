@@ -1,5 +1,5 @@
-// Measures lists of 10 to 300 MB: the cost per megabyte, the memory they take, and how much they delay another client's puts, when they
-// are read at once and in pages.
+// Measures lists of 10 to 1,000 MB: the cost per megabyte, the memory they take, and how much they delay another client's puts and
+// reads, when they are read at once and in pages.
 
 import Foundations
 import Glibc
@@ -13,7 +13,7 @@ struct LargeLists {
     private let folder: String
     private let report: Report
 
-    private static let megabytes = [10, 50, 100, 300]
+    private static let megabytes = [10, 50, 100, 300, 1_000]
     private static let range = LoadMethod("/etcdserverpb.KV/Range")
     private static let put = LoadMethod("/etcdserverpb.KV/Put")
 
@@ -39,26 +39,24 @@ struct LargeLists {
                     Figure(name: "memory added", unit: "MiB", ours: results[0].memory, theirs: results[1].memory, limit: 8),
                 ])
         }
-        let quiet = servers.map { server in
-            var latencies = puts(server)
-            return latencies.percentile(0.99)
-        }
+        let quiet = servers.map(delays)
         for (readers, name, what, request, target) in [
             (2, "two list 50 MB again and again", "lists", list(50), 3.0),
             (16, "16 read 50 MB in pages of 500 keys", "pages", middlePage, 8.0),
         ] {
-            let beside = servers.map { putsBeside(request, readers, $0) }
-            report.add(
-                "put, one client, while \(name)",
-                [
-                    Figure(name: "p99 without them", unit: "us", ours: quiet[0], theirs: quiet[1]),
+            let beside = servers.map { delaysBeside(request, readers, $0) }
+            var figures: [Figure] = []
+            for (i, call) in ["puts", "reads"].enumerated() {
+                figures += [
+                    Figure(name: "p99 of \(call) without them", unit: "us", ours: quiet[0][i], theirs: quiet[1][i]),
                     Figure(
-                        name: "p99 beside them", unit: "us", ours: beside[0].p99, theirs: beside[1].p99,
-                        limit: 2 * quiet[0] + 5_000),
-                    Figure(
-                        name: what, unit: "1/s", ours: beside[0].answers, theirs: beside[1].answers, isBetterHigh: true,
-                        target: target),
-                ])
+                        name: "p99 of \(call) beside them", unit: "us", ours: beside[0].p99[i], theirs: beside[1].p99[i],
+                        limit: 2 * quiet[0][i] + 5_000),
+                ]
+            }
+            figures.append(
+                Figure(name: what, unit: "1/s", ours: beside[0].answers, theirs: beside[1].answers, isBetterHigh: true, target: target))
+            report.add("put and range of one key, one client, while \(name)", figures)
         }
         for server in servers { server.startEmpty() }
     }
@@ -74,8 +72,9 @@ struct LargeLists {
         if load.failed > 0 { fail("\(server.name) refuses to put") }
     }
 
+    /// It has no limit: with one, etcd would count all the keys that follow, and a short list would seem dearer than it is.
     private func list(_ megabytes: Int) -> [UInt8] {
-        RangeRequest(key: Array("list/".utf8), rangeEnd: Array("list0".utf8), limit: Int64(megabytes * 1000)).encoded()
+        RangeRequest(key: Array("list/".utf8), rangeEnd: Array("list/\(100_000_000 + megabytes * 1000)".utf8)).encoded()
     }
 
     /// Of the pages of a list of 50 MB the one in the middle: what a page costs a server can depend on how many keys follow.
@@ -85,7 +84,7 @@ struct LargeLists {
 
     /// The milliseconds for each megabyte, and the largest increase of anonymous memory.
     private func lists(_ server: MeasuredServer, _ megabytes: Int) -> (cpu: Double, memory: Double) {
-        let count = max(2, 300 / megabytes)
+        let count = max(2, 1_000 / megabytes)
         // Runs once before the measurement, so that neither server is the first to touch the store's pages.
         UnaryLoad(.init(connections: 1, streams: 1, calls: 1), LargeLists.range, list(megabytes)).run(port: server.port)
         let (before, cpu) = (server.mebibytes("RssAnon"), server.cpuSeconds)
@@ -97,18 +96,23 @@ struct LargeLists {
         return ((server.cpuSeconds - cpu) * 1000 / Double(count * megabytes), most - before)
     }
 
-    private func puts(_ server: MeasuredServer) -> Latencies {
-        let message = PutRequest(key: Array("bench/hot".utf8), value: [UInt8](repeating: 0x78, count: 256)).encoded()
-        let load = UnaryLoad(.init(connections: 1, streams: 1, seconds: seconds), LargeLists.put, message)
-        load.run(port: server.port)
-        if load.failed > 0 { fail("\(server.name) refuses to put") }
-        return load.latencies
+    /// The p99 of one client's puts, and then that of its reads.
+    private func delays(_ server: MeasuredServer) -> [Double] {
+        let key = Array("bench/hot".utf8)
+        let put = PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 256)).encoded()
+        return [(LargeLists.put, put), (LargeLists.range, RangeRequest(key: key).encoded())].map { method, message in
+            let load = UnaryLoad(.init(connections: 1, streams: 1, seconds: seconds), method, message)
+            load.run(port: server.port)
+            if load.failed > 0 { fail("\(server.name) refuses \(method.path)") }
+            var latencies = load.latencies
+            return latencies.percentile(0.99)
+        }
     }
 
-    /// The puts of one client, while others send the same request over and over.
-    private func putsBeside(_ request: [UInt8], _ readers: Int, _ server: MeasuredServer) -> (p99: Double, answers: Double) {
+    /// The same while others send one request over and over.
+    private func delaysBeside(_ request: [UInt8], _ readers: Int, _ server: MeasuredServer) -> (p99: [Double], answers: Double) {
         let done = Mutex(0.0)
-        let (port, seconds, folder) = (server.port, seconds + 1, folder)
+        let (port, seconds, folder) = (server.port, 2 * seconds + 1, folder)
         let others = BackgroundThread(name: "lists") {
             let outcome = H2Load(connections: readers, streams: 1, seconds: seconds, folder: folder)
                 .run("http://127.0.0.1:\(port)/etcdserverpb.KV/Range", request)
@@ -116,8 +120,8 @@ struct LargeLists {
         }
         // Waits until the requests are being answered.
         usleep(500_000)
-        var latencies = puts(server)
+        let p99 = delays(server)
         others.join()
-        return (latencies.percentile(0.99), done.withLock { $0 })
+        return (p99, done.withLock { $0 })
     }
 }

@@ -174,6 +174,15 @@ final class MeasuredServer {
         start()
     }
 
+    /// How many turns of the member's thread took at most so many seconds. Empty for etcd.
+    var turns: [(bound: Double, count: Int)] {
+        let page = Subprocess.run("/usr/bin/curl", ["-sS", "--noproxy", "*", "http://127.0.0.1:\(port)/metrics"])
+        if page.status != 0 { fail("\(name) has no metrics: \(page.output)") }
+        return page.output.split(separator: "\n").filter { $0.hasPrefix("covey_turn_duration_seconds_bucket") }.map { line in
+            (Double(line.split(separator: "\"")[1]) ?? .infinity, line.split(separator: " ").last.flatMap { Int($0) } ?? 0)
+        }
+    }
+
     var cpuSeconds: Double { process?.cpuSeconds ?? 0 }
     func mebibytes(_ field: String) -> Double { process?.mebibytes(field) ?? 0 }
 }

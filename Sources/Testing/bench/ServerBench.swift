@@ -15,6 +15,7 @@ struct BenchOptions {
     /// Below those the kernel gives to whoever asks for any.
     var port = 23_100
     var covey = RealTools.root + "/.build/release/covey"
+    var etcd = RealTools.etcd35.map { $0 + "/etcd" }
     var write: String?
     /// Starts and compares nothing: sends this many calls to a running server.
     var attached = false
@@ -22,7 +23,7 @@ struct BenchOptions {
     var cases: [String] = []
 
     static let usage = """
-        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey PROGRAM] [--write FILE] [CASE...]
+        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey PROGRAM] [--etcd PROGRAM] [--write FILE] [CASE...]
                covey-bench --attach PORT [--calls N] ... CASE: only the load, for a server under a profiler
                covey-bench mvcc [KEYS] | state [ENTRIES] | storage [FOLDER]
         A case is one of: \(BenchCase.allCases.map(\.rawValue).joined(separator: " "))
@@ -54,6 +55,9 @@ struct BenchOptions {
                 guard number(&count) else { return nil }
                 calls = count
             case "--covey": guard number(&covey) else { return nil }
+            case "--etcd":
+                guard let program = rest.popFirst() else { return nil }
+                etcd = program
             case "--write":
                 guard let file = rest.popFirst() else { return nil }
                 write = file
@@ -105,16 +109,15 @@ enum ServerBench {
             defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
             return ServerCases(options: options, covey: server, etcd: nil, report: Report(etcd: "-"), folder: folder).run()
         }
-        guard let tools = RealTools.etcd35, unsafe access(options.covey, X_OK) == 0 else {
-            print("covey-bench: needs \(options.covey) and an etcd to compare with; `make bench` makes both")
+        guard let etcd = options.etcd, let version = version(of: etcd), unsafe access(options.covey, X_OK) == 0 else {
+            print("covey-bench: needs \(options.covey) and \(options.etcd ?? "an etcd") to compare with; `make bench` makes its own")
             exit(1)
         }
         // For ten thousand connections. The servers inherit it.
         DescriptorLimit.raise()
-        let report = Report(etcd: "etcd 3.5.1")
+        let report = Report(etcd: "etcd " + version)
         let folder = temporaryFolder()
         defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
-        let etcd = tools + "/etcd"
         if BenchCase.ofTheNetwork.contains(where: options.wants) {
             EchoBench(options: options, etcd: etcd, folder: folder, report: report).run()
         }
@@ -136,6 +139,13 @@ enum ServerBench {
             ClusterBench(options: options, etcd: etcd, folder: folder, report: report).run()
         }
         if let file = options.write { write(report.markdown((["covey-bench"] + arguments).joined(separator: " ")), into: file) }
+    }
+
+    /// From "etcd Version: 3.5.1". Nil when it is no such program.
+    private static func version(of etcd: String) -> String? {
+        guard unsafe access(etcd, X_OK) == 0 else { return nil }
+        let lines = Subprocess.run(etcd, ["--version"]).output.split(separator: "\n")
+        return lines.first { $0.hasPrefix("etcd Version:") }?.split(separator: " ").last.map(String.init)
     }
 
     private static func temporaryFolder() -> String {
