@@ -167,6 +167,7 @@ class Node:
             "--initial-cluster", self.initial, "--initial-cluster-state", state,
             "--initial-cluster-token", "scenario"]
         argv += self.cluster.programs.flags(self.kind) + self.cluster.flags(self.kind) + list(flags)
+        argv += self.cluster.extra.get((self.kind, self.number), [])
         argv += self.certificates.flags(self.name) if self.certificates else []
         with open(self.log_path, "ab") as log:
             log.write(("---- " + shlex.join(argv) + "\n").encode())
@@ -334,7 +335,7 @@ class Loopback:
 
 
 class Cluster:
-    """The members of one scenario, by number; `cluster[1]` is n1."""
+    """The members of one scenario, by number; `cluster[1]` is n1. `flags`: by kind or for "all", and further ones by (kind, number)."""
 
     def __init__(self, programs, seed, size=3, kind=None, flags=None, place=None, tls=False):
         self.programs, self.random = programs, random.Random(seed)

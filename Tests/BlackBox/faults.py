@@ -299,7 +299,7 @@ class Shape:
 
     def cluster(self, stage):
         flags = FLAGS["covey"] + (["--quota-backend-bytes", str(self.quota << 20)] if self.quota else [])
-        return stage.cluster(self.members, flags={"covey": flags}, tls=self.tls)
+        return stage.cluster(self.members, flags={**FLAGS, "covey": flags}, tls=self.tls)
 
 
 def shapes(stage, first=0):
@@ -312,7 +312,10 @@ def shapes(stage, first=0):
         yield Shape(members, tls, quota)
 
 
-FLAGS = {"covey": ["--snapshot-count", "500", "--snapshot-catchup-entries", "100"]}
+# Some members have one loop and others more, so that both ways of reading are judged in every run.
+FLAGS = {
+    "covey": ["--snapshot-count", "500", "--snapshot-catchup-entries", "100"],
+    ("covey", 1): ["--loops", "2"], ("covey", 3): ["--loops", "3"]}
 # Megabytes: as little as the clients' own history leaves room in.
 QUOTA = 16
 # Rounds with one cluster before the next shape's turn, in a long run; a short one changes with each.

@@ -33,6 +33,11 @@ struct ClusterTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
+    func `further loops answer what the member would, and nothing that it would refuse`() throws {
+        try run("loops.py", ["--jobs", "2"])
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `a slow disk holds up no snapshot, and what a disk has lost is not believed`() throws {
         try run("disks.py", ["--jobs", "2"])
     }

@@ -62,7 +62,8 @@ struct StoreRun {
     mutating func step() throws {
         switch Int.random(in: 0..<100, using: &random) {
         case 0..<45: write()
-        case 45..<75: try range()
+        case 45..<70: try range()
+        case 70..<75: try shownRange()
         case 75..<78: compact()
         case 78..<83: store.compactionStep(budget: Int.random(in: 1...8, using: &random))
         case 83..<89: disk.submit(store.takeBatch())
@@ -196,6 +197,28 @@ struct StoreRun {
         }
         #expect(expectedError(options.revision) == nil, "seed \(seed)")
         compare(Pair.list(bytes), result, key, end, options)
+    }
+
+    /// As another thread reads: found while the keys are shown, and read when they have changed. They stay shown for the next step.
+    mutating func shownRange() throws {
+        let key = key()
+        let end = end(key)
+        var options = options()
+        if random.chance(3, in: 4) { (options.revision, options.order, options.target) = (0, .none, .key) }
+        store.hide()
+        let state = { [unowned store] in [store.currentRevision, Int64(store.index.count), Int64(store.pendingRevisions)] }
+        let (before, seed) = (state(), seed)
+        let shown = store.show { #expect(state() == before, "hidden before anything changes, seed \(seed)") }
+        var pairs = FoundPairs()
+        guard let result = shown.find(key.rawSpan, end.rawSpan, options, into: &pairs) else {
+            return #expect(options.visitsAll || model.pairs(key, end, nil).count > 100, "seed \(seed)")
+        }
+        let (view, then) = (disk.view(), self)
+        if random.chance(1, in: 2) { for _ in 0..<5 { liveOn() } }
+        var bytes: [UInt8] = []
+        pairs.read(view, into: &bytes)
+        #expect(shown.revision == then.model.current, "seed \(seed)")
+        then.compare(Pair.list(bytes), result, key, end, options)
     }
 
     /// Any range there is.

@@ -211,7 +211,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 10 })
     }
 
-    @Test func `a busy server gives sockets away, and their calls go on`() throws {
+    @Test func `a busy server gives connections away, and their calls go on`() throws {
         let server = TestServer(loops: 1, takeNew: false)
         defer { server.stop() }
         let connections = try (0..<3).map { _ in try open(server) }

@@ -43,13 +43,14 @@ final class TestServer: Sendable {
         var server: OnItsThread<GRPCServer>
     }
 
-    /// How many further loops have the sockets of a server for which a test does not say it. All tests must pass with any number:
+    /// How many further loops have the connections of a server for which a test does not say it. All tests must pass with any number:
     /// TEST_LOOPS=1.
     static let usualLoops = Int(RealTools.environment("TEST_LOOPS") ?? "") ?? 0
 
     init(
         _ limits: GRPCServer.Limits = GRPCServer.Limits(), loops: Int = TestServer.usualLoops, takeNew: Bool = true,
-        sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TransportSecurity)? = nil
+        sendBufferBytes: Int32 = 0, httpToo: Bool = true, tls: (@Sendable () -> any TransportSecurity)? = nil,
+        addMethods: @escaping @Sendable (GRPCServer) -> Void = { _ in }
     ) {
         let queue = BlockingQueue<Started>()
         let probe = Probe()
@@ -60,6 +61,7 @@ final class TestServer: Sendable {
                 let server = GRPCServer(loop: loop, router: router, limits: limits)
                 try server.addLoops(loops, takeNew: takeNew)
                 TestService(server: server, probe: probe).register(in: router)
+                addMethods(server)
                 if !httpToo { router.http = nil }
                 let address = try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
                 let report: (String) -> Void = { text in probe.counts.withLock { $0.reports.append(text) } }

@@ -89,7 +89,7 @@ struct BlackBoxTests {
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `clients that others wrote work`() throws {
-        // With their sockets on a loop of their own. The other scripts use what the machine gets by default.
+        // With their connections on a loop of their own. The other scripts use what the machine gets by default.
         try run("clients.py", ["--server", Self.server + " --loops 2"])
     }
 

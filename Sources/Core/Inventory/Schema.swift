@@ -192,7 +192,7 @@ package enum Schema {
             "Most operations in one transaction."),
         Setting(
             "loops", .integer(1...64), becomes: "--loops",
-            "Threads for connections: the server's own, and others for the clients' sockets. If it is left out, the server decides."),
+            "Threads for connections: the server's own, and others for clients. If it is left out, the server decides."),
         Setting(
             "watchProgress", .duration(100 * GoDuration.millisecond...3_600 * GoDuration.second),
             becomes: "--watch-progress-notify-interval",

@@ -39,6 +39,7 @@ extension KeyValueStore {
         guard isCompacting else { return true }
         invariant(!isWriting, "a compaction goes on between transactions")
         if !compactionHashStep(budget: budget) { return false }
+        hide()
         var left = budget
         while let (next, isTombstone) = nextGarbage(limit: min(compactedRevision, held.lowest)) {
             if left == 0 { return false }

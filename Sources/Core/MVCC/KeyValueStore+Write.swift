@@ -10,6 +10,7 @@ import Foundations
 extension KeyValueStore {
     package func beginWrite() {
         invariant(!isWriting, "transactions do not nest")
+        hide()
         isWriting = true
         operationsBefore = operations.sum
         if changes.capacity > 65_536 { (spentChanges, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }

@@ -107,6 +107,8 @@ package final class KeyValueStore {
     let index: KeyIndex
     var pending = PendingRevisions()
     private var turnView: (any StoreView)?
+    /// Set while other threads may look at the keys (`ShownKeys`).
+    var hideKeys: (() -> Void)?
 
     /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
     var superseded = Fifo<Garbage>()
@@ -171,6 +173,7 @@ package final class KeyValueStore {
     /// returned value. So everything that belongs to the batch must be added through `batch` first.
     package func takeBatch() -> StoreBatch {
         invariant(!isWriting, "a batch is taken between transactions")
+        hide()
         let taken = batch
         pending.seal(taken.number, taken.bytes)
         batch = StoreBatch(number: taken.number + 1, like: taken)
@@ -181,6 +184,7 @@ package final class KeyValueStore {
     @discardableResult
     package func batchCommitted(_ number: UInt64) -> LargeMemory? {
         turnView = nil
+        hide()
         let large = pending.drop(through: number)
         guard let changes = spentChanges.take() else { return large }
         return LargeMemory(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)

@@ -81,10 +81,14 @@ package final class ClientAPI {
         longReads = LongReads(member, server)
         passwords = PasswordQueue(member, server)
         member.server = server
+        server.observeShareTaken = { [unowned member] peer, method, took in member.turns.note("\(method) from \(peer.address)", took) }
         tether.tie(to: self)
         watchService = WatchService(self)
         member.watches = watchService
-        member.onPermissionsChanged = { [unowned self] in watchService.checkPermissions() }
+        member.onPermissionsChanged = { [unowned self] in
+            self.member.windows.permissions += 1
+            watchService.checkPermissions()
+        }
         addKV()
         addLease()
         addCluster()
@@ -97,6 +101,8 @@ package final class ClientAPI {
         addChanges()
         addQuotas()
         if let accessLog { tell(accessLog) }
+        // The access log, traces and limits must see every call.
+        if accessLog == nil, tracer == nil, limits.isEmpty { server.makeLoopService = { [unowned self] in LoopReads(self, $0) } }
         route()
     }
 

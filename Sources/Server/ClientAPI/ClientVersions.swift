@@ -5,7 +5,7 @@ import Connections
 import Foundations
 
 package final class ClientVersions {
-    package struct Count {
+    package struct Count: Sendable {
         package let version: Bytes
         package var unary: UInt64 = 0
         package var streams: UInt64 = 0
@@ -24,6 +24,14 @@ package final class ClientVersions {
 
     /// Calls through the gateway never name a version.
     func gateway(isStream: Bool) { if isStream { counts[0].streams &+= 1 } else { counts[0].unary &+= 1 } }
+
+    /// These counts together with those of further loops.
+    func counts(with others: [Count]) -> [Count] {
+        let places = others.map { place($0.version) }
+        var sum = counts
+        for (place, other) in zip(places, others) { sum[place].unary += other.unary }
+        return sum
+    }
 
     private func find(_ context: CallContext) -> Int {
         if last > 0, context.hasMetadata("client-api-version", counts[last].version) { return last }

@@ -1,5 +1,5 @@
-// How many loops a server has for its connections. The first is the member's: it reads requests, decides and answers. Each further one
-// has sockets of clients, reads and writes them, and encrypts.
+// How many loops a server has for its connections. The first is the member's: it decides and applies. Each further one has connections
+// of clients, with their TLS, HTTP/2 and small reads.
 
 import Glibc
 
@@ -9,9 +9,8 @@ package enum LoopCount {
 
     /// `wanted`: the setting; 0 for as many as are useful with so many processors.
     ///
-    /// A loop of sockets gains something when it has a processor to itself. On a small machine the log, the store and the handshakes need
-    /// the others, and passing bytes between threads only costs. A member's loop cannot feed more than a few loops of sockets, because it
-    /// does about as much for each call as they do.
+    /// A further loop gains something when it has a processor to itself. On a small machine the log, the store and the handshakes need
+    /// the others, and passing calls between threads only costs. A member cannot feed more than a few loops with writes.
     package static func chosen(_ wanted: UInt64, processors: Int) -> Int {
         if wanted > 0 { return min(Int(clamping: wanted), most) }
         return processors < 4 ? 1 : processors < 8 ? 2 : 3

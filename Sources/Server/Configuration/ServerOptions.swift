@@ -109,7 +109,7 @@ package enum ServerOptions {
             "How long to wait for the answer before closing (0: for ever).", group: "Member"),
         Option(
             "loops", uint, default: "0",
-            "Threads for connections: the member's own, and others that have the clients' sockets and encrypt (0: with four processors or "
+            "Threads for connections: the member's own, and others for clients' TLS, HTTP/2 and small reads (0: with four processors or "
                 + "more there are others, which help while the member is busy).", group: "Member"),
         Option("socket-reuse-port", .bool, "Set SO_REUSEPORT on listeners.", group: "Member"),
         Option("socket-reuse-address", .bool, "Accepted for compatibility: listeners have it.", group: "Member"),

@@ -34,7 +34,7 @@ final class ProxyMetrics {
     }
 
     func page() -> String {
-        for (list, counts) in zip(labels, server.callCounts) where counts.started > 0 {
+        for (list, counts) in zip(labels, server.totals().calls) where counts.started > 0 {
             advance(started.child(list), to: counts.started)
             advance(handled.child(["OK"] + list), to: counts.succeeded)
         }

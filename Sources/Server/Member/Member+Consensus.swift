@@ -101,6 +101,7 @@ extension Member {
             return
         }
         if isBreathing { transport?.flushStreams(withSignOfLife: false) } else { transport?.flush() }
+        if !isBreathing { windows.show(self) }
         let start = Linux.Clock.monotonic()
         do throws(LogError) { try log.sync() } catch { return halt("\(error)") }
         let took = Linux.Clock.monotonic() - start

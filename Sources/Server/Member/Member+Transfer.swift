@@ -179,6 +179,7 @@ extension Member {
 
     private func install(_ snapshot: Snapshot, _ new: String) {
         let known = state.kv.currentRevision
+        state.kv.hide()
         state.kv.endTurn()
         store.waitUntilCommitted()
         let opened: LMDBStore

@@ -147,6 +147,7 @@ package final class Member {
     /// How long this turn has read and answered requests.
     private(set) var requestsTook: UInt64 = 0
     var turns = TurnTimes()
+    var windows = ReadWindows()
     /// When the current compaction was accepted; 0 when there is none.
     var compactionStarted: UInt64 = 0
 
@@ -391,6 +392,7 @@ package final class Member {
         remembrance.noteElection()
         submitBatch(force: false)
         compactSlice()
+        windows.show(self)
         catchUpSlice()
         state.kv.endTurn()
     }
@@ -554,6 +556,7 @@ package final class Member {
     }
 
     private func failEverybody() {
+        state.kv.hide()
         for waiter in waiters.takeAll() { respond(waiter.reply, .failure(EtcdError.stopped)) }
         failReads(EtcdError.stopped)
     }

@@ -1,4 +1,4 @@
-// The server for a member's clients: the limits that the settings ask for, and the loops for their sockets. Members and metrics have
+// The server for a member's clients: the limits that the settings ask for, and the loops for their connections. Members and metrics have
 // servers of their own, on the member's loop.
 
 import Connections

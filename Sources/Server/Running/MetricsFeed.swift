@@ -126,7 +126,8 @@ final class MetricsFeed {
     }
 
     private func refresh() {
-        for (method, counts) in zip(started.indices, server.callCounts) {
+        let totals = server.totals()
+        for (method, counts) in zip(started.indices, totals.calls) {
             advance(started[method], to: counts.started)
             advance(received[method], to: isStream[method] ? counts.streamReceived : counts.started)
             advance(ok[method], to: counts.succeeded)
@@ -148,7 +149,11 @@ final class MetricsFeed {
         advance(server.slowReadIndexesTotal, to: member.metrics.slowReadIndexes)
         advance(server.heartbeatSendFailuresTotal, to: member.metrics.lateHeartbeats)
         server.snapshotApplyInProgressTotal.set(member.isInstalling)
-        for client in api.clientVersions.counts {
+        let elsewhere = member.windows.answered
+        let loopReads = elsewhere.reduce(0) { $0 + $1.unary }
+        advance(metrics.own.loopReadsTotal, to: loopReads)
+        metrics.own.loopConnections.set(self.server.furtherConnections)
+        for client in api.clientVersions.counts(with: elsewhere) {
             let version = String(decoding: client.version, as: UTF8.self)
             if client.unary > 0 { advance(server.clientRequestsTotal("unary", version), to: client.unary) }
             if client.streams > 0 { advance(server.clientRequestsTotal("stream", version), to: client.streams) }
@@ -160,10 +165,10 @@ final class MetricsFeed {
         let operations = state.kv.operations
         advance(metrics.mvcc.putTotal, to: operations.puts)
         advance(metrics.mvcc.deleteTotal, to: operations.deletes)
-        advance(metrics.mvcc.rangeTotal, to: operations.ranges)
+        advance(metrics.mvcc.rangeTotal, to: operations.ranges + loopReads)
         advance(metrics.mvcc.txnTotal, to: operations.transactions)
-        advance(metrics.network.clientGrpcReceivedBytesTotal, to: self.server.receivedBytes)
-        advance(metrics.network.clientGrpcSentBytesTotal, to: self.server.sentBytes)
+        advance(metrics.network.clientGrpcReceivedBytesTotal, to: totals.receivedBytes)
+        advance(metrics.network.clientGrpcSentBytesTotal, to: totals.sentBytes)
         let health = healthChecks()
         advance(server.healthSuccess, to: health.successes)
         advance(server.healthFailures, to: health.failures)
@@ -179,7 +184,7 @@ final class MetricsFeed {
         debugging.mvccWatcherTotal.set(member.hub.watcherCount)
         debugging.mvccSlowWatcherTotal.set(member.hub.slowWatcherCount)
         debugging.mvccWatchStreamTotal.set(member.hub.streamCount)
-        advance(debugging.mvccRangeTotal, to: operations.ranges)
+        advance(debugging.mvccRangeTotal, to: operations.ranges + loopReads)
         advance(debugging.mvccDBCompactionKeysTotal, to: operations.compacted)
         debugging.mvccDBCompactionLast.set(member.metrics.lastCompaction)
         debugging.mvccTotalPutSizeInBytes.set(operations.putBytes)

@@ -10,6 +10,11 @@ package struct Call: Sendable, Hashable {
     package var serial: UInt64
 }
 
+extension Call {
+    /// Stands for a whole connection. No call has this serial number.
+    init(of connection: Int32) { self.init(connection: connection, slot: 0, serial: .max) }
+}
+
 /// Is told when a call ends before it was answered: the client cancelled it, its deadline passed, or the connection broke.
 package protocol CallObserver: AnyObject {
     func cancelled(_ call: Call)
@@ -71,42 +76,57 @@ package struct CallContext {
     package let call: Call
     /// Monotonic nanoseconds; zero when there is none.
     package let deadline: UInt64
-    private let connection: ServerConnection
+    let source: Source
 
-    init(call: Call, deadline: UInt64, connection: ServerConnection) {
-        self.call = call
-        self.deadline = deadline
-        self.connection = connection
+    enum Source {
+        case near(ServerConnection)
+        case distant(DistantConnection)
     }
 
-    package var peer: PeerIdentity { connection.peer }
+    package var peer: PeerIdentity {
+        switch source {
+        case .near(let connection): connection.peer
+        case .distant(let connection): connection.peer
+        }
+    }
 
     /// A verified client certificate says who it is. (Asked for each call: `peer` would copy all that is known.)
-    package var hasPeerName: Bool { connection.peer.commonName != nil }
+    package var hasPeerName: Bool {
+        switch source {
+        case .near(let connection): connection.peer.commonName != nil
+        case .distant(let connection): connection.peer.commonName != nil
+        }
+    }
 
-    private var session: ServerSession? { connection.session }
+    /// Nil when the request has only the headers that every call has.
+    @inline(__always)
+    func withMetadata<Result>(_ body: (FieldList) -> Result?) -> Result? {
+        switch source {
+        case .near(let connection): connection.session?.withStream(Int(call.slot)) { $0.places.hasMetadata ? body($0.head) : nil }
+        case .distant(let connection): connection.head.isEmpty ? nil : body(connection.head)
+        }
+    }
 
     /// The first value of a request header.
-    package func metadata(_ name: StaticString) -> [UInt8]? {
-        session?.withStream(Int(call.slot)) { $0.places.hasMetadata ? $0.field(name) : nil }
-    }
+    package func metadata(_ name: StaticString) -> [UInt8]? { withMetadata { $0[name] } }
 
     /// The same without extracting the value.
-    package func hasMetadata(_ name: StaticString, _ value: [UInt8]) -> Bool {
-        session?.withStream(Int(call.slot)) { $0.places.hasMetadata && $0.hasField(name, value) } ?? false
-    }
+    package func hasMetadata(_ name: StaticString, _ value: [UInt8]) -> Bool { withMetadata { $0.has(name, value) } ?? false }
 
     package func metadataText(_ name: StaticString) -> String? {
         metadata(name).map { String(decoding: $0, as: UTF8.self) }
     }
 
     /// True when the request has only the headers that every call has, so that no lookup is needed.
-    package var hasNoMetadata: Bool { session?.withStream(Int(call.slot)) { !$0.places.hasMetadata } ?? true }
+    package var hasNoMetadata: Bool { withMetadata { _ in false } ?? true }
 
+    /// All fields except the pseudo-headers; none when `hasNoMetadata`.
     package var allMetadata: [(name: String, value: [UInt8])] {
         var all: [(name: String, value: [UInt8])] = []
-        session?.withStream(Int(call.slot)) { stream in
-            stream.forEachField { all.append((String(decoding: $0, as: UTF8.self), Array($1))) }
+        _ = withMetadata { head in
+            head.forEach { name, value in
+                if name.first != 0x3a { all.append((String(decoding: name, as: UTF8.self), Array(value))) }
+            }
         }
         return all
     }

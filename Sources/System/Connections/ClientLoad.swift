@@ -36,7 +36,7 @@ extension GRPCServer {
         let before = seenLoads
         seenLoads = SeenLoads(at: loop.now)
         var clients: [String: ClientLoad] = [:]
-        for case let connection? in connections {
+        for connection in facts() {
             let now = connection.load
             seenLoads.loads[connection.firstSerial] = now
             let seen = before.loads[connection.firstSerial] ?? ConnectionLoad()

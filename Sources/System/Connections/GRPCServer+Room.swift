@@ -20,15 +20,19 @@ extension GRPCServer {
     /// The same among servers that share a process and its descriptors, to make room for a new connection. A sixteenth of all
     /// connections is closed at once, so that searching for them costs little for each.
     package static func makeRoom(in servers: [GRPCServer], for newcomer: SocketAddress?) -> Bool {
-        let all = servers.flatMap { $0.connections.compactMap { $0 } }
-        let crowd = Dictionary(grouping: all) { $0.peer.host }.first { $0.value.count > all.count / 2 }
+        typealias Placed = (server: GRPCServer, facts: ConnectionFacts)
+        let all: [Placed] = servers.flatMap { server in server.facts().map { (server, $0) } }
+        let crowd = Dictionary(grouping: all) { $0.facts.peer.host }.first { $0.value.count > all.count / 2 }
         let payers = crowd?.value ?? all
-        func end(_ connections: [ServerConnection], _ since: (ServerConnection) -> UInt64) -> Bool {
-            for one in connections.sorted(by: { since($0) < since($1) }).prefix(max(1, all.count / 16)) { one.giveWay() }
-            for server in servers { server.sockets?.settle() }
-            return !connections.isEmpty
+        func end(_ connections: [Placed], _ since: (ConnectionFacts) -> UInt64) -> Bool {
+            if connections.isEmpty { return false }
+            for one in connections.sorted(by: { since($0.facts) < since($1.facts) }).prefix(max(1, all.count / 16)) {
+                one.server.carrier(one.facts.index)?.giveWay()
+            }
+            for server in servers { server.loops?.settle() }
+            return true
         }
-        for use in [ServerConnection.Use.none, .idle] where end(payers.filter { $0.use.use == use }, { $0.use.since }) { return true }
+        for use in [ServerConnection.Use.none, .idle] where end(payers.filter { $0.facts.use.use == use }, { $0.use.since }) { return true }
         guard let crowd, let newcomer, PeerIdentity(address: newcomer.description).host != crowd.key else { return false }
         return end(payers) { $0.lastRead }
     }

@@ -62,16 +62,26 @@ package final class GRPCServer {
         package var streamReceived: UInt64 = 0
         package var streamSent: UInt64 = 0
     }
-    package internal(set) var callCounts: [CallCounts] = []
-    /// The bytes of gRPC messages, without their framing.
-    package internal(set) var receivedBytes: UInt64 = 0
-    package internal(set) var sentBytes: UInt64 = 0
+    var callCounts: [CallCounts] = []
+    var receivedBytes: UInt64 = 0
+    var sentBytes: UInt64 = 0
+
+    package struct Totals: Sendable {
+        /// By method.
+        package var calls: [CallCounts] = []
+        /// The bytes of gRPC messages, without their framing.
+        package var receivedBytes: UInt64 = 0
+        package var sentBytes: UInt64 = 0
+    }
+
     /// When each open call began. Only kept while somebody wants to know how long calls take.
-    private var starts: [UInt64: UInt64] = [:]
+    var starts: [UInt64: UInt64] = [:]
     /// Called with the method and the nanoseconds of each call when it ends.
     package var observeDuration: ((_ method: Int32, _ nanoseconds: UInt64) -> Void)?
     /// Called when a TLS handshake fails, with the client's address, the server name it asked for, and the reason.
     package var observeRejection: ((_ address: String, _ serverName: String, _ reason: String) -> Void)?
+    /// Called when the requests of one connection have taken more than their share of a turn, with the method of the last one.
+    package var observeShareTaken: ((PeerIdentity, _ method: String, _ nanoseconds: UInt64) -> Void)?
     /// Called with the headers of each request over HTTP/2.
     package var observeHead: ((FieldList) -> Void)?
     /// Is told when a client with a certificate connects, and when its connection ends.
@@ -102,13 +112,20 @@ package final class GRPCServer {
 
     deinit { tether.cut() }
 
-    /// The loops that have the sockets of the connections; nil when this one does.
-    private(set) var sockets: SocketLoops?
+    /// The loops to which this server gives connections.
+    private(set) var loops: FurtherLoops?
+    /// Called for each of them before its thread begins.
+    package var makeLoopService: ((FurtherLoop) -> any LoopService)?
+    /// Set when this is the server of such a loop.
+    var relay: FurtherLoop?
     let input = InputBuffer()
     /// Shared by all connections of the loop, because only one of them writes at a time.
     var output: [UInt8] = []
     let spares = SpareBuffers()
     let streamRoom = StreamRoom()
+    private(set) lazy var shares = TurnShares(loop) { [tether] index in
+        tether.owner?.connections[Int(index)]?.goOn() ?? tether.owner?.distant(index)?.goOn() ?? false
+    }
 
     package init(loop: EventLoop, router: GRPCRouter, limits: Limits = Limits()) {
         self.loop = loop
@@ -141,6 +158,25 @@ package final class GRPCServer {
         observeDuration(method, Clock.monotonic() - start)
     }
 
+    var ownTotals: Totals { Totals(calls: callCounts, receivedBytes: receivedBytes, sentBytes: sentBytes) }
+
+    /// What was counted on all loops.
+    package func totals() -> Totals {
+        growCounts(0)
+        var sum = ownTotals
+        for part in loops?.doors.map({ $0.totals() }) ?? [] {
+            sum.receivedBytes += part.receivedBytes
+            sum.sentBytes += part.sentBytes
+            for (method, counts) in part.calls.enumerated() {
+                sum.calls[method].started += counts.started
+                sum.calls[method].succeeded += counts.succeeded
+                sum.calls[method].streamReceived += counts.streamReceived
+                sum.calls[method].streamSent += counts.streamSent
+            }
+        }
+        return sum
+    }
+
     // MARK: Calls that come another way
 
     /// Counts a call that did not arrive over gRPC but is served like one. Nil when there is no such method.
@@ -166,18 +202,24 @@ package final class GRPCServer {
         noteEnd(method, serial)
     }
 
-    private func growCounts(_ method: Int) {
+    func growCounts(_ method: Int) {
         callCounts.append(contentsOf: repeatElement(CallCounts(), count: max(method + 1, router.handlers.count) - callCounts.count))
     }
 
     // MARK: Connections
 
-    /// Adds loops for the sockets of connections. Must be called before the first one. `takeNew`: they get every new connection, and
+    /// Adds loops for HTTP/2 connections. Must be called before the first one. `takeNew`: they get every new connection, and
     /// not only the busiest ones when this loop has too much to do.
     package func addLoops(_ count: Int, takeNew: Bool) throws(SystemError) {
-        invariant(sockets == nil && connectionsSeen == 0, "loops are added before the first connection")
-        if count > 0 { sockets = try SocketLoops(count, for: loop, takesNew: takeNew) }
+        invariant(loops == nil && connectionsSeen == 0, "loops are added before the first connection")
+        if count > 0 { loops = try FurtherLoops(count, for: self, takesAll: takeNew) }
     }
+
+    /// Gives the connections with most traffic to further loops, as a busy server does. Returns how many.
+    package func relieve() -> Int { loops?.relieve() ?? 0 }
+
+    /// How many connections are on further loops.
+    package var furtherConnections: Int { loops?.doors.reduce(0) { $0 + $1.connectionCount } ?? 0 }
 
     /// Decides after the TLS handshake whether a peer is admitted, immediately or later. Until then its requests are not read.
     package typealias Admission = (_ peer: PeerIdentity, _ decide: @escaping (Bool) -> Void) -> Void
@@ -210,14 +252,21 @@ package final class GRPCServer {
             freeConnections.append(index)
             return
         }
-        connections[Int(index)] = connection
+        insert(connection)
+    }
+
+    func insert(_ connection: ServerConnection) {
+        let index = Int(connection.index)
+        if index >= connections.count { connections += repeatElement(nil, count: index + 1 - connections.count) }
+        connections[index] = connection
         connectionCount += 1
     }
 
-    func removed(_ connection: ServerConnection) {
-        connections[Int(connection.index)] = nil
-        sockets?.removed(connection.index)
-        freeConnections.append(connection.index)
+    func removed(_ index: Int32) {
+        connections[Int(index)] = nil
+        if distant(index) != nil { loops?.connections[Int(index)] = nil }
+        // The first server gives the numbers.
+        if let relay { relay.closed(index) } else { freeConnections.append(index) }
         connectionCount -= 1
         if isDraining && connectionCount == 0 { finishDrain() }
     }
@@ -232,14 +281,16 @@ package final class GRPCServer {
         guard !connection.isDirty else { return }
         connection.isDirty = true
         dirty.append(connection)
-        // Another hook ran after ours at the end of the turn. Its output must not wait for the next event.
-        if dirty.count == 1 && flushedTurn == loop.turns { loop.turnAgain() }
+        if dirty.count == 1 { needsEndOfTurn() }
     }
 
+    /// Another hook may have run after ours at the end of the turn. Its output must not wait for the next event.
+    func needsEndOfTurn() { if flushedTurn == loop.turns { loop.turnAgain() } }
+
     private func endTurn() {
-        flush()
+        if let relay { relay.endTurn() } else { flush() }
+        loops?.endTurn()
         flushedTurn = loop.turns
-        sockets?.endTurn()
     }
 
     /// Writes queued data. This also happens at the end of each turn.
@@ -251,15 +302,16 @@ package final class GRPCServer {
             for connection in now {
                 connection.isDirty = false
                 connection.flush()
+                if let loops, loops.takesAll, connection.session != nil { loops.leaving.append(connection.index) }
             }
         }
-        sockets?.post()
+        loops?.send()
     }
 
     /// Writes what is queued on the connection of a call.
     package func flush(_ call: Call) {
         current(call)?.flush()
-        sockets?.post()
+        loops?.send()
     }
 
     // MARK: Answering
@@ -270,20 +322,20 @@ package final class GRPCServer {
         return connection
     }
 
-    package func isOpen(_ call: Call) -> Bool { current(call) != nil }
+    package func isOpen(_ call: Call) -> Bool { carrier(call) != nil }
 
     /// Where the call comes from; nil when it is over.
     package func address(of call: Call) -> String? { peer(of: call)?.address }
-    package func peer(of call: Call) -> PeerIdentity? { current(call)?.peer }
+    package func peer(of call: Call) -> PeerIdentity? { carrier(call)?.peer }
     /// How many bytes went over the call's connection since this was last asked.
-    package func takeTransferred(of call: Call) -> UInt64 { current(call)?.takeTransferred() ?? 0 }
+    package func takeTransferred(of call: Call) -> UInt64 { carrier(call)?.takeTransferred() ?? 0 }
     package func peer(ofConnection number: Int32) -> PeerIdentity? {
-        connections.indices.contains(Int(number)) ? connections[Int(number)]?.peer : nil
+        connections.indices.contains(Int(number)) ? carrier(number)?.peer : nil
     }
 
     /// Answers a unary call: `encode` appends the message.
     package func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
-        current(call)?.reply(call, encode)
+        if let connection = current(call) { connection.reply(call, encode) } else { distant(call)?.reply(call, encode) }
     }
 
     /// The same for answers that may fail halfway: nothing of them is sent then, and the call ends with the error. `isLarge`: the
@@ -292,7 +344,7 @@ package final class GRPCServer {
     package func replyOrFail(
         _ call: Call, isLarge: Bool = false, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool
     ) {
-        guard let connection = current(call) else { return }
+        guard let connection = current(call) else { return distant(call)?.replyOrFail(call, encode) ?? () }
         if isLarge { connection.session?.expectLargeAnswer(Int(call.slot)) }
         connection.replyOrFail(call, encode)
     }
@@ -301,35 +353,35 @@ package final class GRPCServer {
 
     /// Ends a call with an error, or a stream with any status.
     package func finish(_ call: Call, _ status: GRPCStatus) {
-        current(call)?.finish(call, status)
+        carrier(call)?.finish(call, status)
     }
 
     /// Sends one message of a stream and returns the number of queued bytes; nil when the call is gone.
     @discardableResult
     package func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int? {
-        guard let connection = current(call) else { return nil }
+        guard let connection = current(call) else {
+            let connection = distant(call)
+            connection?.send(call, encode)
+            return connection?.queuedBytes(call)
+        }
         connection.send(call, encode)
         return connection.queuedBytes(call)
     }
 
-    package func queuedBytes(_ call: Call) -> Int { current(call)?.queuedBytes(call) ?? 0 }
+    package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }
 
     /// Asks for `StreamHandler.writable` when little is queued for the call: at the end of this turn if that is already so.
-    package func notifyWritable(_ call: Call) {
-        guard let connection = current(call) else { return }
-        connection.session?.askForRoom(Int(call.slot))
-        markDirty(connection)
-    }
+    package func notifyWritable(_ call: Call) { carrier(call)?.notifyWritable(call) }
 
     /// The observer is told if the call ends without an answer.
     package func observe(_ call: Call, _ observer: any CallObserver) {
-        current(call)?.observe(call, observer)
+        carrier(call)?.observe(call, observer)
     }
 
     /// Closes all connections of the server at once, and ends its timers and further loops.
     package func closeAll() {
         for connection in connections { connection?.close() }
-        sockets?.stop()
+        loops?.stop()
         if let ticker { loop.cancel(ticker) }
         if let deadlineTimer { loop.cancel(deadlineTimer) }
         ticker = nil
@@ -345,11 +397,11 @@ package final class GRPCServer {
         invariant(!isDraining, "a server drains once")
         isDraining = true
         drained = done
-        for connection in connections { connection?.announceDrain(status) }
+        for connection in carriers { connection.announceDrain(status) }
         // Time for requests under way to arrive. A client that has seen the notice sends nothing new on this connection.
         drainTimers = [
-            loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.connections { connection?.drain(status) } },
-            loop.schedule(after: timeout) { for connection in self.connections { connection?.close() } },
+            loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.carriers { connection.drain(status) } },
+            loop.schedule(after: timeout) { for connection in self.carriers { connection.close() } },
         ]
         if connectionCount == 0 { finishDrain() }
     }
@@ -375,18 +427,17 @@ package final class GRPCServer {
     }
 
     package func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
-        guard let connection = connections[Int(call.connection)] else { return }
-        connection.respond(call, status: status, headers: headers, body: body)
+        carrier(call)?.respond(call, status: status, headers: headers, body: body)
     }
 
     /// Starts an answer of unknown length; `sendPiece` follows, then `endPieces`.
     package func startPieces(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
-        connections[Int(call.connection)]?.startPieces(call, status: status, headers: headers)
+        carrier(call)?.startPieces(call, status: status, headers: headers)
     }
 
     @discardableResult
     package func sendPiece(_ call: Call, _ bytes: [UInt8]) -> Int? {
-        connections[Int(call.connection)]?.sendPiece(call, bytes)
+        carrier(call)?.sendPiece(call, bytes)
     }
 
     /// Sends a piece of an HTTP/1.1 answer, built in place. Returns the number of queued bytes; nil when the call is gone.
@@ -417,9 +468,9 @@ package final class GRPCServer {
     package func pauseBody(_ call: Call, _ paused: Bool) { current(call)?.pauseBody(paused) }
 
     /// Closes the connection of a call at once.
-    package func abort(_ call: Call) { current(call)?.close() }
+    package func abort(_ call: Call) { carrier(call)?.close() }
 
-    package func endPieces(_ call: Call) { connections[Int(call.connection)]?.endPieces(call) }
+    package func endPieces(_ call: Call) { carrier(call)?.endPieces(call) }
 
     // MARK: Time
 
@@ -445,7 +496,7 @@ package final class GRPCServer {
 
     private func scheduleTick() {
         ticker = loop.schedule(after: 1_000_000_000) { [self] in
-            if sockets?.isServerBusy() == true { relieve() }
+            loops?.tick()
             tick(from: 0)
         }
     }

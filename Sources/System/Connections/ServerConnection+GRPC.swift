@@ -64,7 +64,7 @@ extension ServerConnection: ServerSessionOwner {
                 stream.tag = 1
                 return stream.deadline
             }
-            let handler = open(CallContext(call: call, deadline: deadline, connection: self))
+            let handler = open(CallContext(call: call, deadline: deadline, source: .near(self)))
             if session.isCurrent(slot, call.serial), session.withStream(slot, { $0.trailers == nil }) {
                 objects(slot, session).handler = handler
             }
@@ -193,6 +193,7 @@ extension ServerConnection: ServerSessionOwner {
 
     private func deliver(_ slot: Int, _ session: ServerSession, _ route: Int32, _ message: RawSpan) {
         server.receivedBytes &+= UInt64(message.byteCount)
+        lastRoute = route
         switch server.router.handlers[Int(route)].handler {
         case .unary(let handler):
             let (serial, again, deadline) = session.withStream(slot) { stream in
@@ -202,7 +203,7 @@ extension ServerConnection: ServerSessionOwner {
             }
             guard !again else { return }  // a second message on a unary call
             let call = Call(connection: index, slot: Int32(slot), serial: serial)
-            handler(CallContext(call: call, deadline: deadline, connection: self), message)
+            handler(CallContext(call: call, deadline: deadline, source: .near(self)), message)
         case .stream:
             server.callCounts[Int(route)].streamReceived &+= 1
             session.withStream(slot) { $0.objects?.handler }?.message(message)
@@ -251,6 +252,7 @@ extension ServerConnection: ServerSessionOwner {
             return (stream.route, stream.objects, isAnswered)
         }
         if isAnswered { return }
+        server.relay?.ended(call)
         if route >= 0 {
             server.observeFailure?(route, .cancelled)
             server.noteEnd(route, call.serial)
@@ -265,6 +267,7 @@ extension ServerConnection: ServerSessionOwner {
     }
 
     func roomAvailable(_ slot: Int) {
+        if let relay = server.relay, let session { return relay.roomAvailable(call(slot, session)) }
         guard let objects = session?.withStream(slot, { $0.objects }) else { return }
         objects.handler?.writable()
         objects.source?.roomAvailable()
@@ -289,6 +292,11 @@ extension ServerConnection: ServerSessionOwner {
         if case .http1(let exchange) = wire { exchange.observer = observer }
         guard let session else { return }
         objects(Int(call.slot), session).observer = observer
+    }
+
+    func notifyWritable(_ call: Call) {
+        session?.askForRoom(Int(call.slot))
+        server.markDirty(self)
     }
 
     func queuedBytes(_ call: Call) -> Int {
@@ -394,6 +402,7 @@ extension ServerConnection: ServerSessionOwner {
             return (stream.route, stream.headSent, wasOver, stream.objects)
         }
         if wasOver { return }
+        server.relay?.ended(call)
         if headSent || status.isOK {
             session.respondGRPC(slot)
         } else {
@@ -434,7 +443,7 @@ extension ServerConnection: ServerSessionOwner {
                 continue
             }
             // A part of a message has been sent. After it, a status would look like a damaged answer to the client.
-            if isUnderWay && objects?.source != nil {
+            if isUnderWay && objects?.handler == nil {
                 let end = deadline + server.limits.lateAnswerTimeout
                 if end > now {
                     next = min(next, end)

@@ -98,18 +98,18 @@ extension ServerConnection {
 
 extension GRPCServer {
     /// Names the source for the rest of an answer that `replyOrFail` has begun.
-    package func follow(_ call: Call, _ source: any AnswerSource) { current(call)?.follow(call, source) }
+    package func follow(_ call: Call, _ source: any AnswerSource) { carrier(call)?.follow(call, source) }
 
     /// The length of the rest is known, so the first part of the answer is sent.
-    package func announceRest(_ call: Call, bytes: Int) { current(call)?.announceRest(call, bytes: bytes) }
+    package func announceRest(_ call: Call, bytes: Int) { carrier(call)?.announceRest(call, bytes: bytes) }
 
     /// Sends the next piece. `make` returns true for the last one. If it throws, the error is passed on and the call stays open.
     package func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
-        try current(call)?.appendRest(call, make)
+        try carrier(call)?.appendRest(call, make)
     }
 
     /// Sends the beginning of a stream's message, of which so many bytes follow by `sendRest`.
-    package func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) { current(call)?.begin(call, rest: rest, encode) }
+    package func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) { carrier(call)?.begin(call, rest: rest, encode) }
 
-    package func sendRest(_ call: Call, _ part: RawSpan) { current(call)?.sendRest(call, part) }
+    package func sendRest(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRest(call, part) }
 }

@@ -12,7 +12,7 @@ import HTTP1
 import HTTP2Engine
 import Linux
 
-final class ServerConnection: SocketOwner {
+final class ServerConnection: SocketOwner, CallCarrier {
     enum Wire {
         /// No bytes have arrived yet.
         case unknown
@@ -21,13 +21,13 @@ final class ServerConnection: SocketOwner {
     }
 
     // The server outlives its connections, because it closes them first.
-    private unowned(unsafe) let owner: GRPCServer
+    private unowned(unsafe) var owner: GRPCServer
     var server: GRPCServer { unsafe owner }
     /// When more than this is queued, it is sent before the end of the turn.
     private static let queuedSoonMax = 128 << 10
 
     let index: Int32
-    private var socket: any ConnectionSocket
+    private var socket: ServerSocket
     var peer: PeerIdentity
     var allowsGRPC = true
     var allowsHTTP = true
@@ -43,6 +43,14 @@ final class ServerConnection: SocketOwner {
     var admission: GRPCServer.Admission?
     private var isHeld = false
     private var heldBytes: [UInt8] = []
+    /// Requests that were read, but wait because the connection has had its share of a turn (`TurnShares`).
+    private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
+    private var share: (turn: UInt64, began: UInt64) = (0, 0)
+    private var waitsForShare = false
+    /// On a further loop: the memory of its calls that the first server has not taken yet.
+    var newsAhead = 0
+    /// The method of the last call, to tell what took long.
+    var lastRoute: Int32 = -1
     /// The number by which the server's observer of certificates knows this connection.
     private var certificateNumber: Int?
     /// The size of unfinished messages and bodies, and the arrival time of the oldest, as of the last look.
@@ -65,15 +73,16 @@ final class ServerConnection: SocketOwner {
     let firstSerial: UInt64
 
     var load: ConnectionLoad {
-        ConnectionLoad(calls: serial - firstSerial, receivedBytes: socket.receivedBytes, sentBytes: socket.sentBytes)
+        let last = session.map { $0.nextSerial - 1 } ?? serial
+        return ConnectionLoad(calls: last - firstSerial, receivedBytes: socket.receivedBytes, sentBytes: socket.sentBytes)
     }
 
+    var transferred: UInt64 { socket.receivedBytes &+ socket.sentBytes }
     private var transferredBefore: UInt64 = 0
 
     func takeTransferred() -> UInt64 {
-        let all = socket.receivedBytes &+ socket.sentBytes
-        defer { transferredBefore = all }
-        return all &- transferredBefore
+        defer { transferredBefore = transferred }
+        return transferred &- transferredBefore
     }
 
     init(server: GRPCServer, index: Int32, _ accepted: AcceptedSocket) {
@@ -85,24 +94,26 @@ final class ServerConnection: SocketOwner {
         lastRead = openedAt
         peer = PeerIdentity(address: Socket.peer(accepted.descriptor)?.description ?? "", isTLS: accepted.tls != nil)
         if !peer.address.hasPrefix("/") { Socket.prepare(accepted.descriptor) }
-        socket =
-            server.sockets?.newSocket(accepted, number: index, serial: serial)
-            ?? ServerSocket(accepted, number: index, loop: server.loop, input: server.input)
+        socket = ServerSocket(accepted, number: index, loop: server.loop, input: server.input)
     }
 
     func start() throws(SystemError) { try socket.start(self) }
 
-    /// Whether the server's loop has the socket.
-    var isNear: Bool { socket is ServerSocket }
+    /// Takes the socket off this loop (`MovingConnection`). Nil when something is under way that cannot be handed over.
+    func leave(_ distant: DistantConnection) -> AcceptedSocket? {
+        guard !isClosed, !isEnding, !closesAfterFlush, !isHeld, !isDirty, let released = socket.release() else { return nil }
+        distant.certificateNumber = certificateNumber.take()
+        distant.transferred = (transferred, transferredBefore)
+        return released
+    }
 
-    /// Gives the socket to another loop. False when something is under way that cannot be handed over.
-    func moveOut(to sockets: SocketLoops) -> Bool {
-        guard !isClosed, !isEnding, let near = socket as? ServerSocket, let released = near.release() else { return false }
-        let distant = sockets.socket(released, number: index, serial: firstSerial)
-        socket = distant
-        distant.start(self)
-        updateInterest()
-        return true
+    func join(_ server: GRPCServer, _ released: AcceptedSocket) {
+        unsafe owner = server
+        socket = ServerSocket(released, number: index, loop: server.loop, input: server.input)
+        do throws(SystemError) { try start() } catch { return close() }
+        server.noteDeadline(expireDeadlines(server.loop.now))
+        (share, waitsForShare) = ((0, 0), false)
+        readAgain()
     }
 
     var session: ServerSession? {
@@ -111,7 +122,12 @@ final class ServerConnection: SocketOwner {
 
     // MARK: The socket
 
-    func mayRead() -> Bool { !hasEnough }
+    func mayRead() -> Bool {
+        guard hasEnough else { return true }
+        // The next flush stops asking for input.
+        server.markDirty(self)
+        return false
+    }
 
     func received(_ bytes: RawSpan) {
         lastRead = server.loop.now
@@ -176,23 +192,54 @@ final class ServerConnection: SocketOwner {
 
     private func deliver(_ bytes: RawSpan) {
         switch wire {
-        case .http2(let session): deliver(bytes, to: session)
+        case .http2 where hasPostponed: postponed.bytes.append(bytes)
+        case .http2(let session):
+            guard let at = deliver(bytes, from: 0, to: session) else { return }
+            postponed = ([UInt8](bytes.extracting(at..<bytes.byteCount)), 0)
+            readAgain()
         case .http1(let exchange): exchange.receive(bytes)
         case .unknown: sniff(bytes)
         }
     }
 
     /// Sends large answers at once, before the next request is read. They are still in the processor's cache, and their memory can
-    /// be reused.
-    private func deliver(_ bytes: RawSpan, to session: ServerSession) {
-        var at = 0
-        while at < bytes.byteCount && !isClosed && !isEnding {
+    /// be reused. Returns where to go on in another turn; nil when nothing is left.
+    private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
+        if share.turn != server.loop.turns { share = (server.loop.turns, Clock.monotonic()) }
+        var at = start
+        while !isClosed && !isEnding {
             // The socket is full, so everything has to wait anyway.
-            let isStuck = socket.waitingBytes > 0
-            at = session.receive(bytes, from: at, untilQueued: isStuck ? .max : ServerConnection.queuedSoonMax)
-            if at < bytes.byteCount { flush() }
+            let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.queuedSoonMax
+            at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * TurnShares.callsUntimed)
+            if at < bytes.byteCount && session.queuedBytes > queuedMax { flush() }
+            let took = Clock.monotonic() &- share.began
+            if took > TurnShares.share { server.noteShareTaken(by: peer, lastRoute, took) }
+            if at == bytes.byteCount { break }
+            if took > TurnShares.share || isTooFarAhead { return at }
         }
         if session.isFinished { closesAfterFlush = true }
+        return nil
+    }
+
+    private var hasPostponed: Bool { !postponed.bytes.isEmpty }
+    private var isTooFarAhead: Bool { server.relay?.isTooFarAhead(self) ?? false }
+
+    /// Called when what has kept the connection from reading may be over.
+    func readAgain() {
+        server.markDirty(self)
+        if hasPostponed && !waitsForShare { server.shares.add(index) }
+        waitsForShare = hasPostponed
+    }
+
+    /// Takes another share of what was postponed. True when there is more.
+    func goOn() -> Bool {
+        waitsForShare = false
+        guard hasPostponed, !isTooFarAhead, let session else { return false }
+        server.markDirty(self)
+        let bytes = postponed.bytes
+        postponed = deliver(bytes.rawSpan, from: postponed.start, to: session).map { (bytes, $0) } ?? ([], 0)
+        waitsForShare = hasPostponed
+        return hasPostponed
     }
 
     /// HTTP/2 without negotiation begins with a fixed preface. Everything else is HTTP/1.1.
@@ -290,7 +337,7 @@ final class ServerConnection: SocketOwner {
         if let certificateNumber { server.certificateObserver?.ended(certificateNumber) }
         server.release(unfinishedBytes, of: self)
         server.countUnsent(0, for: self)
-        server.removed(self)
+        server.removed(index)
     }
 
     /// Tells the client that the connection will end soon and ends its streams, but still serves new calls.
@@ -375,7 +422,7 @@ final class ServerConnection: SocketOwner {
 
     /// Whether more input would only have to wait.
     private var hasEnough: Bool {
-        if case .http1(let exchange) = wire { exchange.isFull } else { false }
+        if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || isTooFarAhead }
     }
 
     /// The number of bytes that wait inside the protocol.

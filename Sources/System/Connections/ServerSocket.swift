@@ -2,14 +2,13 @@
 //
 //     readable -> [TLS] -> owner                    owner -> [TLS] -> socket
 //
-// Output that the socket does not take waits in `backlog`. One loop calls all of its functions: the server's, or one that has only
-// sockets (`SocketKeeper`).
+// Output that the socket does not take waits in `backlog`. Only the loop of its connection calls its functions.
 
 import Foundations
 import Glibc
 import Linux
 
-final class ServerSocket: ConnectionSocket, EventHandler {
+final class ServerSocket: EventHandler {
     /// The number of the connection, by which handshakes are spread over their threads.
     let number: Int32
     private let descriptor: Int32
@@ -158,6 +157,7 @@ final class ServerSocket: ConnectionSocket, EventHandler {
 
     var waitingBytes: Int { backlog.count - backlogStart }
 
+    /// Sends bytes, and keeps what does not leave at once. False when more should wait until `roomAvailable`.
     func write(_ plain: RawSpan) -> Bool {
         if let tls {
             guard tls.seal(plain, cipher: &backlog) else {
@@ -180,6 +180,7 @@ final class ServerSocket: ConnectionSocket, EventHandler {
         return true
     }
 
+    /// The same for what waits.
     func drain() -> Bool {
         // The session must not be used now, so nothing can be added to what waits.
         if isShakingHands { return false }
@@ -235,6 +236,7 @@ final class ServerSocket: ConnectionSocket, EventHandler {
 
     // MARK: The end
 
+    /// Ends the connection after everything written so far. The owner is told when that is done (`SocketEvent.gone`).
     func end() {
         if inputEnded || lingersUntil != 0 { return tell(.gone) }
         lingersUntil = loop.now + 1_000_000_000

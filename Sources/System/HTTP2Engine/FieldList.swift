@@ -37,6 +37,14 @@ package struct FieldList: Sendable {
         bytes.append(other.bytes.rawSpan)
     }
 
+    /// For another thread, which makes a list of them with `assign`.
+    package func appendRecords(to output: inout [UInt8]) { output += bytes }
+
+    package mutating func assign(records: RawSpan) {
+        removeAll()
+        bytes.append(records)
+    }
+
     /// Reserves space for the lengths of a field that is appended in parts. They are filled in later.
     mutating func appendLengths() {
         bytes.append(addingCapacity: FieldList.headerBytes) { $0.append(bigEndian: 0) }

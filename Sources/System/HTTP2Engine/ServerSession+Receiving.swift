@@ -45,10 +45,11 @@ extension ServerSession {
     }
 
     /// The same from an offset on. It stops at the next request when more than this many bytes of answers are ready to be sent, and
-    /// returns its position. It takes at least one frame, and all of the bytes when the connection cannot go on.
-    package func receive(_ bytes: RawSpan, from start: Int, untilQueued queueMax: Int) -> Int {
+    /// returns its position. It takes at least one frame, and all of the bytes when the connection cannot go on. After
+    /// `stepsMax`, of which a small call takes three, it stops at the next request or message as well.
+    package func receive(_ bytes: RawSpan, from start: Int, untilQueued queueMax: Int, stepsMax: Int = .max) -> Int {
         if control.count > limits.controlBytesMax { fail(HTTP2ErrorCode.enhanceYourCalm, "flood") }
-        var at = start
+        var (at, steps) = (start, 0)
         while at < bytes.byteCount && !isFinished {
             if reading.isInData {
                 at = takeData(bytes, at)
@@ -58,6 +59,8 @@ extension ServerSession {
                 at = takeRest(bytes, at)
             }
             if queuedBytes > queueMax && !forTurn.isEmpty && isRequest(bytes, at) { break }
+            steps &+= 1
+            if steps >= stepsMax && isRequest(bytes, at, orMessage: true) { break }
         }
         if pendingWindowChange != 0 { applyWindowChange() }
         return isFinished ? bytes.byteCount : at
@@ -65,9 +68,11 @@ extension ServerSession {
 
     /// Whether these bytes begin a new request. Only new requests may wait, because a stream is reset when its answer is sent
     /// before the end of its request was read.
-    private func isRequest(_ bytes: RawSpan, _ at: Int) -> Bool {
+    private func isRequest(_ bytes: RawSpan, _ at: Int, orMessage: Bool = false) -> Bool {
         guard !reading.isInData, reading.pending.isEmpty, reading.skipped == 0, reading.blockStream == 0 else { return false }
-        return bytes.byteCount - at >= FrameHeader.size && FrameHeader(bytes, at: at).type == FrameHeader.Kind.headers
+        guard bytes.byteCount - at >= FrameHeader.size else { return false }
+        let header = FrameHeader(bytes, at: at)
+        return header.type == FrameHeader.Kind.headers || orMessage && header.type == FrameHeader.Kind.data && header.length > 0
     }
 
     /// Reads from the start of a frame.

@@ -70,6 +70,8 @@ extension ServerSession {
         }
     }
 
+    package func awaitsRoom(_ slot: Int) -> Bool { withStream(slot) { $0.wantsRoom } || room.contains { $0.slot == slot } }
+
     private func tellRoom() {
         let waiting = room
         room.removeAll(keepingCapacity: true)

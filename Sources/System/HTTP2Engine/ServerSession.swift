@@ -73,12 +73,12 @@ package protocol ServerSessionOwner: AnyObject {
 
     @exclusivity(unchecked) @usableFromInline var streams = StreamSlab<ServerStream> { ServerStream() }
     var index = StreamIndex()
-    let spares: SpareBuffers
+    private(set) var spares: SpareBuffers
     /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
-    let streamRoom: StreamRoom
+    private(set) var streamRoom: StreamRoom
     var granted = 0
     var largeHeads = 0
-    private var nextSerial: UInt64
+    package private(set) var nextSerial: UInt64
     package private(set) var openStreams = 0
     /// The number of body bytes that wait on all streams.
     package internal(set) var queuedBytes = 0
@@ -142,6 +142,15 @@ package protocol ServerSessionOwner: AnyObject {
     }
 
     deinit { streamRoom.give(granted + largeHeads) }
+
+    /// Gives back what the sessions of a loop share, before another thread goes on with this one.
+    package func leaveLoop() { joinLoop(SpareBuffers(), StreamRoom()) }
+
+    package func joinLoop(_ spares: SpareBuffers, _ streamRoom: StreamRoom) {
+        self.streamRoom.give(granted + largeHeads)
+        streamRoom.adopt(granted + largeHeads)
+        (self.spares, self.streamRoom) = (spares, streamRoom)
+    }
 
     // MARK: Streams
 

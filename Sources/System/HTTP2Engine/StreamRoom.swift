@@ -22,5 +22,8 @@ package final class StreamRoom {
         return true
     }
 
+    /// For a session that comes from another loop with what it has.
+    func adopt(_ count: Int) { kilobytes += count }
+
     func give(_ count: Int) { kilobytes -= count }
 }

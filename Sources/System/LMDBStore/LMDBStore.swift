@@ -80,6 +80,9 @@ package final class LMDBStore: OrderedStore, Sendable {
         return view()
     }
 
+    /// The same for those that have another way; nil while the store waits for that moment.
+    package func modestView() -> (any StoreView)? { committer.waitsForReaders.load(ordering: .relaxed) ? nil : view() }
+
     package func submit(_ batch: StoreBatch) {
         committer.queuedBytes.add(batch.memoryBytes, ordering: .relaxed)
         committer.queue.push(.batch(batch))

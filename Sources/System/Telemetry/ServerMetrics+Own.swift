@@ -8,6 +8,8 @@ package struct OwnFamilies: Sendable {
     package let storeCheckedBytesTotal: Counter
     package let storeCheckedTimestampSeconds: Gauge
     package let entriesWaitingBytes: Gauge
+    package let loopConnections: Gauge
+    package let loopReadsTotal: Counter
     package let accessLogLostTotal: Counter
     package let quotaBytes: Labelled<Gauge>
     package let quotaUsedBytes: Labelled<Gauge>
@@ -20,6 +22,8 @@ package struct OwnFamilies: Sendable {
         turnDurationSeconds = registry.histogram(
             "covey_turn_duration_seconds", "How long the member's thread was busy before it looked at connections again",
             Histogram.exponential(0.001, 2, 15))
+        loopConnections = registry.gauge("covey_loop_connections", "Connections of clients that are on further loops")
+        loopReadsTotal = registry.counter("covey_loop_reads_total", "Ranges that further loops answered without the member's thread")
         refusedWritesTotal = registry.counters(
             "covey_refused_writes_total", "Writes refused with 'too many requests', by the part that could not keep up", ["reason"])
         refusedAppendsTotal = registry.counter(

@@ -174,6 +174,7 @@ package final class StateMachine {
         index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
     ) -> Applied {
         check(index, term)
+        kv.hide()
         let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
         // An entry that stops the member does not count. After a restart it comes again, perhaps to a release that can apply it.
         if case .halt = applied.effect { return applied }
@@ -217,6 +218,7 @@ package final class StateMachine {
     /// Applies a membership entry. Raft must be told about the result.
     package func applyMembershipChange(index: LogIndex, term: Term, data: RawSpan) -> AppliedMembershipChange {
         check(index, term)
+        kv.hide()
         let applied = applyMembershipChange(data, index: index)
         if applied.halt == nil { advance(to: index, term: term) }
         return applied

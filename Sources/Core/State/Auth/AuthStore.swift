@@ -125,6 +125,15 @@ package final class AuthStore {
         try check(identity, access, key: key.rawSpan, rangeEnd: rangeEnd.rawSpan)
     }
 
+    /// The keys that `check` lets somebody read while authentication is on; nil when it does not know them as a user.
+    package func readableKeys(_ identity: Identity) -> KeyIntervalSet? {
+        // Who needs the reason asks `check`.
+        guard let user = try? validUser(identity) else { return nil }
+        if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
+        if user.permissions == nil { user.permissions = mergedPermissions(of: user) }
+        return user.permissions?.read
+    }
+
     package func allowsEverything(_ identity: Identity, _ access: Access) -> Bool {
         do throws(GRPCStatus) { try check(identity, access, key: [0], rangeEnd: [0]) } catch { return false }
         return true

@@ -34,7 +34,7 @@ package struct KeyInterval: Equatable, Sendable {
 func precedes(_ a: Bytes, _ b: Bytes) -> Bool { a.rawSpan.compare(b.rawSpan) < 0 }
 
 /// A set of keys, stored as intervals.
-struct KeyIntervalSet {
+package struct KeyIntervalSet: Sendable {
     /// Sorted by start, without overlaps, and with a gap between any two.
     private(set) var intervals: [KeyInterval] = []
 
@@ -64,7 +64,7 @@ struct KeyIntervalSet {
     }
 
     /// Whether the set contains the whole range of a request. Does not allocate memory.
-    func contains(key: RawSpan, rangeEnd: RawSpan) -> Bool {
+    package func contains(key: RawSpan, rangeEnd: RawSpan) -> Bool {
         var low = 0
         var high = intervals.count
         while low < high {
