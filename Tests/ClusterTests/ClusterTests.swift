@@ -38,6 +38,11 @@ struct ClusterTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
+    func `every kind of large request takes many turns and little memory`() throws {
+        try run("turns.py")
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `a slow disk holds up no snapshot, and what a disk has lost is not believed`() throws {
         try run("disks.py", ["--jobs", "2"])
     }

@@ -1,0 +1,185 @@
+#!/usr/bin/env python3
+"""Asks a member for everything that is much work, one thing after the other, and reads from its metrics how it went about it.
+
+    turns.py [--seconds N] [NAME...]            with --seconds, 10,000 keys for each; 100,000 without
+
+Each request must be spread over many turns of the member's thread (`covey_turn_duration_seconds`), and may add only a few megabytes to
+its memory, however large the answer is. The length of the longest turn is printed, but not demanded: it depends on the machine.
+"""
+
+import base64
+import http.client
+import json
+import queue
+import re
+import threading
+
+from cluster import CLIENT_PORT, expect, scenario_main, until
+from websocket import TEXT, Socket
+
+VALUE = bytes(range(250)) * 2
+ALL = dict(key=b"k/", range_end=b"k0")
+ALL_JSON = {name: base64.b64encode(value).decode() for name, value in ALL.items()}
+DESCEND, MOD, BY_VALUE = 2, 3, 4
+EXIST = dict(ALL, result=1, target=0, version=0)
+# No turn should read or delete more keys.
+KEYS_IN_A_TURN = 10_000
+
+
+class Meter:
+    """Runs requests, and collects a line for each."""
+
+    def __init__(self, node, keys):
+        self.node, self.keys, self.lines = node, keys, []
+
+    def buckets(self):
+        found = re.findall(r'^covey_turn_duration_seconds_bucket\{le="(.*)"\} (\d+)', self.node.http("/metrics")[1], re.M)
+        return [(float(bound), int(count)) for bound, count in found]
+
+    def memory(self):
+        with open("/proc/%d/status" % self.node.process.pid) as file:
+            return int(next(line for line in file if line.startswith("RssAnon:")).split()[1]) / 1024
+
+    def __call__(self, what, request, bytes_a_key=0, is_quick=False):
+        """`request` returns how many keys it has seen. `bytes_a_key`: memory that it needs by its nature. `is_quick`: the index alone
+        answers it, or another thread, so that a fast machine may need only a few turns."""
+        before, memory, done = self.buckets(), [self.memory()], threading.Event()
+
+        def look():
+            while not done.wait(0.005):
+                memory.append(self.memory())
+        looking = threading.Thread(target=look)
+        looking.start()
+        try:
+            seen = request()
+        finally:
+            done.set()
+            looking.join()
+        turns = [(bound, count - earlier) for (bound, count), (_, earlier) in zip(self.buckets(), before)]
+        count, added = turns[-1][1], max(memory) - memory[0]
+        longest = next(bound for bound, within in turns if within == count)
+        self.lines.append("%-58s %5d turns, none over %4g ms, %5.1f MiB" % (what, count, longest * 1000, added))
+        expect(seen == self.keys, "%s: %d keys of %d" % (what, seen, self.keys))
+        # Reading the metrics takes turns, too.
+        expect(is_quick or count > 4 + self.keys // KEYS_IN_A_TURN, "%s: in only %d turns" % (what, count))
+        expect(added < 16 + bytes_a_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
+
+
+def fill(node, keys, lease=0):
+    for start in range(0, keys, 125):
+        puts = [{"request_put": dict(key=b"k/%08d" % i, value=VALUE, lease=lease)} for i in range(start, start + 125)]
+        node.call("KV/Txn", success=puts)
+    # When the store has everything, the member has let go of its own copies.
+    node.call("Maintenance/Hash", seconds=120)
+
+
+def post(node, path, **fields):
+    connection = http.client.HTTPConnection(node.host, CLIENT_PORT, timeout=120)
+    connection.request("POST", "/v3/" + path, json.dumps(fields))
+    return connection.getresponse()
+
+
+def through_socket(node, path, **fields):
+    socket = Socket(CLIENT_PORT, "/v3/" + path, host=node.host)
+    socket.send(TEXT, json.dumps(fields))
+    return json.loads(socket.receive_message())
+
+
+class Watcher:
+    def __init__(self, node, **fields):
+        self.asked = queue.Queue()
+        self.asked.put(node.type("Watch/Watch")(create_request=dict(ALL, prev_kv=True, **fields)))
+        self.stream = node.stream("Watch/Watch", iter(self.asked.get, None), seconds=120)
+        next(self.stream)
+
+    def count(self, wanted):
+        events = 0
+        while events < wanted:
+            events += len(next(self.stream).events)
+        self.asked.put(None)
+        self.stream.cancel()
+        return events
+
+
+def reads(measure, node, keys):
+    def call(method, **fields):
+        return node.call(method, seconds=120, **fields)
+
+    def streamed(**fields):
+        answers = node.stream("KV/RangeStream", iter([node.type("KV/RangeStream")(**fields, **ALL)]), seconds=120)
+        return sum(len(answer.range_response.kvs) for answer in answers)
+
+    past = node.put("other", "1").header.revision - 1
+    measure("range", lambda: len(call("KV/Range", **ALL).kvs))
+    measure("count in the past", lambda: call("KV/Range", count_only=True, revision=past, **ALL).count, is_quick=True)
+    measure("ten, sorted by revision", lambda: call("KV/Range", limit=10, sort_order=DESCEND, sort_target=MOD, **ALL).count, is_quick=True)
+    measure("ten, sorted by value", lambda: call("KV/Range", limit=10, sort_order=DESCEND, sort_target=BY_VALUE, **ALL).count)
+    measure("all, sorted by value", lambda: len(call("KV/Range", sort_order=DESCEND, sort_target=BY_VALUE, **ALL).kvs), 200)
+    measure("stream of a range", streamed)
+    measure("the same by revision, which is one message", lambda: streamed(sort_target=MOD), 120)
+    measure("compare", lambda: keys * call("KV/Txn", compare=[EXIST]).succeeded, is_quick=True)
+    listing = [{"request_range": ALL}]
+    measure("transaction that lists", lambda: len(call("KV/Txn", success=listing).responses[0].response_range.kvs))
+    both = [{"request_put": dict(key=b"other")}] + listing
+    measure("transaction that compares, writes and lists",
+            lambda: len(call("KV/Txn", compare=[EXIST], success=both).responses[1].response_range.kvs))
+    measure("range in JSON", lambda: len(json.load(post(node, "kv/range", **ALL_JSON))["kvs"]))
+    both = [{"request_put": dict(key="YQ==")}, {"request_range": ALL_JSON}]
+    measure("transaction in JSON", lambda: len(json.load(post(node, "kv/txn", success=both))["responses"][1]["response_range"]["kvs"]))
+    measure("range through a WebSocket", lambda: len(through_socket(node, "kv/range", **ALL_JSON)["kvs"]))
+    measure("hash", lambda: keys * (call("Maintenance/HashKV").hash != 0))
+    measure("history for a watcher", lambda: Watcher(node, start_revision=1).count(keys))
+    snapshot = iter([node.type("Maintenance/Snapshot")()])
+    measure("snapshot", lambda: keys * (sum(len(m.blob) for m in node.stream("Maintenance/Snapshot", snapshot)) > keys * len(VALUE)), 60)
+
+
+# A deletion is a change like any other: it takes room in the index, and in the batch on its way to the store.
+DELETION = 400
+
+
+def deletions(measure, node, keys):
+    watcher = Watcher(node)
+    revision = node.put("other", "1").header.revision + 1
+    measure("deletion that returns its pairs, with a watcher",
+            lambda: min(len(node.call("KV/DeleteRange", seconds=120, prev_kv=True, **ALL).prev_kvs), watcher.count(keys)), DELETION)
+    measure("a watcher that begins before it", lambda: Watcher(node, start_revision=revision).count(keys))
+    measure("the same in fragments", lambda: Watcher(node, start_revision=revision, fragment=True).count(keys))
+
+    def in_json():
+        lines = post(node, "watch", create_request=dict(ALL_JSON, start_revision=revision, prev_kv=True))
+        lines.readline()
+        return len(json.loads(lines.readline())["result"]["events"])
+    measure("the same in JSON", in_json)
+    after = node.put("other", "2").header.revision
+    measure("compaction", lambda: keys * bool(node.call("KV/Compact", seconds=120, revision=after, physical=True)), DELETION)
+
+    node.call("Lease/LeaseGrant", ID=7, TTL=3600)
+    fill(node, keys, lease=7)
+    measure("keys of a lease", lambda: len(node.call("Lease/LeaseTimeToLive", seconds=120, ID=7, keys=True).keys), 100, is_quick=True)
+    measure("end of that lease", lambda: keys * bool(node.call("Lease/LeaseRevoke", seconds=120, ID=7)), DELETION)
+    until("its keys are gone", lambda: node.call("KV/Range", count_only=True, **ALL).count == 0)
+
+
+def everything(stage, loops):
+    keys = 10_000 * (stage.programs.seconds or 10)
+    node = stage.cluster(1, flags={"covey": ["--loops", str(loops)]})[1]
+    measure = Meter(node, keys)
+    fill(node, keys)
+    try:
+        reads(measure, node, keys)
+        deletions(measure, node, keys)
+    finally:
+        print("\n".join(measure.lines), flush=True)
+    return "%d kinds of requests for %d keys" % (len(measure.lines), keys)
+
+
+def with_one_loop(stage):
+    return everything(stage, 1)
+
+
+def with_further_loops(stage):
+    return everything(stage, 3)
+
+
+if __name__ == "__main__":
+    scenario_main([with_one_loop, with_further_loops])
