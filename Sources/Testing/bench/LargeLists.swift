@@ -9,6 +9,7 @@ import Wire
 
 struct LargeLists {
     private let servers: [MeasuredServer]
+    private let rounds: Int
     private let seconds: Double
     private let folder: String
     private let report: Report
@@ -18,8 +19,9 @@ struct LargeLists {
     private static let put = LoadMethod("/etcdserverpb.KV/Put")
 
     /// `servers`: Covey and the server to compare it with.
-    init(_ servers: [MeasuredServer], seconds: Double, folder: String, report: Report) {
+    init(_ servers: [MeasuredServer], rounds: Int, seconds: Double, folder: String, report: Report) {
         self.servers = servers
+        self.rounds = rounds
         self.seconds = seconds
         self.folder = folder
         self.report = report
@@ -30,8 +32,13 @@ struct LargeLists {
             server.startEmpty()
             fill(server)
         }
-        for size in LargeLists.megabytes {
-            let results = servers.map { lists($0, size) }
+        // Sizes are compared with each other, so each round has all of them. Other work on the machine can only make a list dearer.
+        let rounds = (0..<rounds).map { _ in LargeLists.megabytes.map { size in servers.map { lists($0, size) } } }
+        for (place, size) in LargeLists.megabytes.enumerated() {
+            let results = servers.indices.map { server in
+                let all = rounds.map { $0[place][server] }
+                return (cpu: all.map(\.cpu).reduce(.infinity, min), memory: all.map(\.memory).reduce(0, max))
+            }
             report.add(
                 "list of \(size) MB, keys of 1 kB, one after the other",
                 [
@@ -64,7 +71,7 @@ struct LargeLists {
     /// The order is neither sorted nor random, so that neighbours in an answer are not neighbours in the store.
     private func fill(_ server: MeasuredServer) {
         let keys = LargeLists.megabytes.reduce(0, max) * 1000
-        let load = UnaryLoad(.init(connections: 4, streams: 16, calls: keys), LargeLists.put, []) { i, message in
+        let load = UnaryLoad(.init(connections: 16, streams: 64, calls: keys), LargeLists.put, []) { i, message in
             let key = Array("list/\(100_000_000 + i &* 7_919 % keys)".utf8)
             message = PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 960)).encoded()
         }
@@ -84,9 +91,7 @@ struct LargeLists {
 
     /// The milliseconds for each megabyte, and the largest increase of anonymous memory.
     private func lists(_ server: MeasuredServer, _ megabytes: Int) -> (cpu: Double, memory: Double) {
-        let count = max(2, 1_000 / megabytes)
-        // Runs once before the measurement, so that neither server is the first to touch the store's pages.
-        UnaryLoad(.init(connections: 1, streams: 1, calls: 1), LargeLists.range, list(megabytes)).run(port: server.port)
+        let count = max(1, 300 / megabytes)
         let (before, cpu) = (server.mebibytes("RssAnon"), server.cpuSeconds)
         var most = before
         let load = UnaryLoad(.init(connections: 1, streams: 1, calls: count), LargeLists.range, list(megabytes))

@@ -38,8 +38,9 @@ struct Poller {
         for (i, connection) in connections.enumerated() {
             polls[i].events = Int16(POLLIN) | (connection.wantsToWrite ? Int16(POLLOUT) : 0)
         }
-        let count = unsafe poll(&polls, nfds_t(polls.count), milliseconds ?? 10_000)
-        guard count > 0 || milliseconds != nil else { fail("no answer for ten seconds") }
+        // Etcd makes a list of a gigabyte before it sends the first byte.
+        let count = unsafe poll(&polls, nfds_t(polls.count), milliseconds ?? 120_000)
+        guard count > 0 || milliseconds != nil else { fail("no answer for two minutes") }
         return monotonic()
     }
 

@@ -48,7 +48,9 @@ final class ServerCases {
             unary("range of one key, serializable", "Range", message, targets: (7, nil, 8))
         case .rangeOne: unary("range, one client", "Range", stored(hotRange), connections: 1, streams: 1, targets: (nil, nil, nil))
         case .range1000: rangeOfThousand()
-        case .lists: if etcd != nil { LargeLists(servers, seconds: options.seconds, folder: folder, report: report).run() }
+        case .lists:
+            guard etcd != nil else { break }
+            LargeLists(servers, rounds: options.rounds, seconds: options.seconds, folder: folder, report: report).run()
         case .deleted: if etcd != nil { ManyDeleted(servers, report: report).run() }
         case .txn:
             let kinds = (0..<128).map(txn)
