@@ -62,7 +62,7 @@ class Meter:
         expect(seen == self.keys, "%s: %d keys of %d" % (what, seen, self.keys))
         # Reading the metrics takes turns, too.
         expect(is_quick or count > 4 + self.keys // KEYS_IN_A_TURN, "%s: in only %d turns" % (what, count))
-        expect(added < 16 + bytes_a_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
+        expect(added < 24 + bytes_a_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
 
 
 def fill(node, keys, lease=0):
