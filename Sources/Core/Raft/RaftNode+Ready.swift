@@ -13,6 +13,10 @@ extension RaftNode {
         var ready = Ready()
         gatherWrites(&ready)
         withholdUntilDurable()
+        if changeTicket != nil {
+            for message in outbox { withheld.append((lastTicket, message)) }
+            outbox.removeAll(keepingCapacity: true)
+        }
         if softState != lastSoftState {
             lastSoftState = softState
             ready.softState = softState
@@ -30,13 +34,15 @@ extension RaftNode {
     private mutating func gatherWrites(_ ready: inout Ready) {
         var mustSync = false
         var isNewTermOrVote = false
+        var isChangeOfTwo = false
         let state = hardState
         if state != lastHardState {
             invariant(
                 state.term >= lastHardState.term && state.commit >= lastHardState.commit,
                 "the hard state goes backwards: \(lastHardState), then \(state)")
             isNewTermOrVote = state.term != lastHardState.term || state.vote != lastHardState.vote
-            mustSync = isNewTermOrVote
+            isChangeOfTwo = commitsChangeOfTwo(after: lastHardState.commit)
+            mustSync = isNewTermOrVote || isChangeOfTwo
             lastHardState = state
             ready.hardState = state
         }
@@ -56,7 +62,16 @@ extension RaftNode {
         ready.ticket = lastTicket
         writes.append((lastTicket, log.lastIndex))
         if isNewTermOrVote { hardStateTicket = lastTicket }
+        if isChangeOfTwo { changeTicket = lastTicket }
         if let own = ownVote, own.ticket == nil { ownVote = (own.term, lastTicket) }
+    }
+
+    /// A leader that removes the only other voter must not forget that this is committed: the other one stops for good when it hears of
+    /// it, and after a crash the leader would wait for its vote for ever. With more voters, those that stay are a majority of the old ones.
+    private func commitsChangeOfTwo(after known: LogIndex) -> Bool {
+        let first = max(known, log.handedOut) + 1
+        guard isLeader, first <= log.committed, confState.voters.count == 2 else { return false }
+        return log.entries(from: first, through: log.committed, bytesMax: .max).contains { $0.kind != .normal }
     }
 
     /// Keeps answers back until the newest pending batch is durable. Without such a batch, everything that they depend on is
@@ -76,7 +91,7 @@ extension RaftNode {
     }
 
     private var mayHandOut: Bool {
-        !isApplyPaused && installing == nil && log.handedOut < handOutLimit
+        !isApplyPaused && installing == nil && changeTicket == nil && log.handedOut < handOutLimit
     }
 
     // MARK: - Reports of the driver
@@ -91,6 +106,7 @@ extension RaftNode {
         }
         guard done > 0 else { return }
         writes.removeFirst(done)
+        if let awaited = changeTicket, awaited <= ticket { changeTicket = nil }
         var released = 0
         while released < withheld.count && withheld[released].ticket <= ticket {
             outbox.append(withheld[released].message)

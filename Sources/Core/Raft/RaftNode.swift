@@ -81,6 +81,8 @@ package struct RaftNode: ~Copyable {
     var acknowledged: LogIndex = 0
     /// The batch with the newest term or vote.
     var hardStateTicket: WriteTicket = 0
+    /// Until this batch is durable nothing is sent or applied; see `commitsChangeOfTwo`.
+    var changeTicket: WriteTicket?
     /// Set while this member neither votes nor campaigns. That ends when its log has an entry with a later term than this one.
     package internal(set) var silentAfter: Term?
     /// Set by a driver that still asks others what this member has promised.
