@@ -81,6 +81,22 @@ private func imports(_ line: Substring) -> String? {
         #expect(found == [])
     }
 
+    /// The compiler accepts it there, and does nothing: other modules call the function, and generic ones look up their types each time.
+    @Test func `nothing is called inlinable in a type that other modules cannot inline`() {
+        let found = files("Sources").filter { $0.text.contains("@inlinable") }.flatMap { file in
+            var (isUsable, before) = (true, Substring())
+            return offenders([file]) { line in
+                defer { before = line }
+                if line.hasPrefix("extension ") { isUsable = true }
+                if line.first != " ", line.last == "{", ["struct ", "class ", "enum "].contains(where: { line.contains($0) }) {
+                    isUsable = line.contains("@usableFromInline") || before.hasSuffix("@usableFromInline")
+                }
+                return line.first == " " && line.contains("@inlinable") && !isUsable
+            }
+        }
+        #expect(found == [])
+    }
+
     @Test func `only the client library is public`() {
         let found = ["Core", "System", "Server", "Control", "Procedures", "Agent", "Operator", "Programs"].flatMap { folder in
             offenders("Sources/" + folder) { $0.drop { $0 == " " }.hasPrefix("public ") }

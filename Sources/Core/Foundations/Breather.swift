@@ -8,6 +8,7 @@
 //
 // Each item costs one subtraction. `pause` runs in the middle of the work, so it must not touch the data that the work is changing.
 
+@usableFromInline
 package final class Breather {
     /// This takes some tens of microseconds, whatever the items are.
     @usableFromInline static let itemsMost = 256

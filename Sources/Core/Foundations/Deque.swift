@@ -1,6 +1,7 @@
 // A queue in a ring buffer: appending at the end and removing from the front move no other elements. It is inlinable because
 // unspecialised code would look up metadata at each step.
 
+@usableFromInline
 package struct Deque<Element> {
     @usableFromInline var slots: [Element?] = Array(repeating: nil, count: 16)
     @usableFromInline var head = 0
@@ -47,7 +48,7 @@ package struct Deque<Element> {
         return element
     }
 
-    @usableFromInline
+    @inlinable
     mutating func grow() {
         var larger = [Element?](repeating: nil, count: slots.count * 2)
         for i in 0..<filled { larger[i] = slots[(head + i) & (slots.count - 1)] }

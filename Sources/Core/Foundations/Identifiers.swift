@@ -10,34 +10,37 @@ package typealias Term = UInt64
 package typealias LogIndex = UInt64
 
 /// One member of a cluster; zero means none. It is shown as lower-case hexadecimal without leading zeros.
+@usableFromInline
 package struct MemberID: Hashable, Comparable, Sendable, CustomStringConvertible {
-    package var rawValue: UInt64
+    @usableFromInline package var rawValue: UInt64
 
     @inlinable package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
-    package static let none = MemberID(0)
+    @inlinable package static var none: MemberID { MemberID(0) }
 
     @inlinable package static func < (a: MemberID, b: MemberID) -> Bool { a.rawValue < b.rawValue }
-    package var description: String { String(rawValue, radix: 16) }
+    @usableFromInline package var description: String { String(rawValue, radix: 16) }
 }
 
 /// One cluster; fixed at bootstrap.
+@usableFromInline
 package struct ClusterID: Hashable, Sendable, CustomStringConvertible {
-    package var rawValue: UInt64
+    @usableFromInline package var rawValue: UInt64
 
     @inlinable package init(_ rawValue: UInt64) { self.rawValue = rawValue }
 
-    package var description: String { String(rawValue, radix: 16) }
+    @usableFromInline package var description: String { String(rawValue, radix: 16) }
 }
 
 /// A lease's id as clients see it. Negative ids are legal; zero means "no lease".
+@usableFromInline
 package struct LeaseID: Hashable, Comparable, Sendable, CustomStringConvertible {
-    package var rawValue: Int64
+    @usableFromInline package var rawValue: Int64
 
     @inlinable package init(_ rawValue: Int64) { self.rawValue = rawValue }
 
-    package static let none = LeaseID(0)
+    @inlinable package static var none: LeaseID { LeaseID(0) }
 
     @inlinable package static func < (a: LeaseID, b: LeaseID) -> Bool { a.rawValue < b.rawValue }
-    package var description: String { String(rawValue, radix: 16) }
+    @usableFromInline package var description: String { String(rawValue, radix: 16) }
 }

@@ -11,6 +11,7 @@ package func invariant(
 }
 
 /// For a branch that cannot be reached.
+@usableFromInline
 package func unreachable(_ message: String, file: StaticString = #fileID, line: UInt = #line) -> Never {
     invariantViolated(message, file: file, line: line)
 }

@@ -1,9 +1,10 @@
 // A version of the store. Every transaction that changes something takes the next main number; the changes inside it are numbered
 // from zero in the order of execution.
 
+@usableFromInline
 package struct Revision: Hashable, Comparable, Sendable, CustomStringConvertible {
-    package var main: Int64
-    package var sub: Int64
+    @usableFromInline package var main: Int64
+    @usableFromInline package var sub: Int64
 
     @inlinable package init(main: Int64, sub: Int64 = 0) {
         self.main = main
@@ -14,5 +15,5 @@ package struct Revision: Hashable, Comparable, Sendable, CustomStringConvertible
         a.main != b.main ? a.main < b.main : a.sub < b.sub
     }
 
-    package var description: String { "\(main).\(sub)" }
+    @usableFromInline package var description: String { "\(main).\(sub)" }
 }

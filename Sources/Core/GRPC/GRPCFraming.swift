@@ -3,8 +3,9 @@
 
 import Foundations
 
+@usableFromInline
 package enum GRPCFraming {
-    package static let headerSize = 5
+    @inlinable package static var headerSize: Int { 5 }
 
     /// Appends the head of a message. The caller must append the `length` bytes of the message next.
     @inlinable

@@ -18,7 +18,6 @@ package struct Entry: Equatable, Sendable {
     /// Nil for an entry without a payload, such as a leader's first one. An empty payload is encoded differently.
     package var data: Bytes?
 
-    @inlinable
     package init(term: Term = 0, index: LogIndex = 0, kind: Kind = .normal, data: Bytes? = nil) {
         self.term = term
         self.index = index
@@ -27,5 +26,5 @@ package struct Entry: Equatable, Sendable {
     }
 
     /// The size that counts towards limits: the payload, and the most that the other fields can take.
-    @inlinable package var weight: Int { (data?.count ?? 0) + 24 }
+    package var weight: Int { (data?.count ?? 0) + 24 }
 }

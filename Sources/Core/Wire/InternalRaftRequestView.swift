@@ -53,7 +53,6 @@ extension InternalRaftRequest {
         package static let alarm: UInt32 = 10
         package static let leaseCheckpoint: UInt32 = 11
 
-        @inlinable
         package static func contains(_ field: UInt32) -> Bool {
             switch field {
             case 2...11, 1000, 1011...1013, 1100...1107, 1200...1204, 1300...1302, 9900: true

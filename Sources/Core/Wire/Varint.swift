@@ -6,6 +6,7 @@
 
 import Foundations
 
+@usableFromInline
 package enum Varint {
     /// The number of bytes that the value takes, which is one for every seven bits.
     @inlinable @inline(__always)

@@ -28,7 +28,8 @@ package protocol ServerSessionOwner: AnyObject {
     func pingAcknowledged()
 }
 
-@safe package final class ServerSession {
+@safe @usableFromInline
+package final class ServerSession {
     package struct Limits: Sendable {
         package var maxConcurrentStreams: UInt32 = .max
         /// The initial window of each stream. Longer messages need permission (`welcome`). It is small, because peers can open many
@@ -71,7 +72,7 @@ package protocol ServerSessionOwner: AnyObject {
     /// The protocol was violated beyond repair: flush pending output and close.
     package internal(set) var isFinished = false
 
-    @exclusivity(unchecked) @usableFromInline var streams = StreamSlab<ServerStream> { ServerStream() }
+    @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
     var index = StreamIndex()
     private(set) var spares: SpareBuffers
     /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
@@ -157,8 +158,12 @@ package protocol ServerSessionOwner: AnyObject {
     /// Gives direct access to a stream's state. `body` must not call the session.
     @inlinable @inline(__always)
     package func withStream<R>(_ slot: Int, _ body: (inout ServerStream) -> R) -> R {
-        unsafe body(&streams.pointer(slot).pointee)
+        unsafe body(&pointer(toStream: slot).pointee)
     }
+
+    /// Swift 6.3 crashes when `streams` itself is usable from other modules.
+    @usableFromInline
+    func pointer(toStream slot: Int) -> UnsafeMutablePointer<ServerStream> { unsafe streams.pointer(slot) }
 
     /// The path of a request, borrowed.
     package func withPath<R>(_ slot: Int, _ body: (RawSpan) -> R) -> R {
@@ -187,7 +192,6 @@ package protocol ServerSessionOwner: AnyObject {
     package var slotCount: Int { unsafe streams.slotCount }
 
     /// Whether the slot still contains the stream with this serial number.
-    @inlinable
     package func isCurrent(_ slot: Int, _ serial: UInt64) -> Bool {
         guard unsafe slot >= 0 && slot < streams.slotCount else { return false }
         let stream = unsafe streams.pointer(slot)

@@ -4,6 +4,7 @@
 import Foundations
 
 /// Only the session's thread touches the fields, through `ServerSession.withStream`.
+@usableFromInline
 package struct ServerStream {
     package internal(set) var streamID: Int32 = 0
     /// Unique within the session. It distinguishes the stream from earlier ones in the same slot.

@@ -102,9 +102,9 @@ struct Generator {
 func enumeration(_ value: ProtoEnum, full: String, _ out: inout Lines) {
     out.open("package struct \(Names.typePart(value.name)): WireEnum {")
     out.add("package var rawValue: Int32")
-    out.add("@inlinable package init(rawValue: Int32) { self.rawValue = rawValue }")
+    out.add("package init(rawValue: Int32) { self.rawValue = rawValue }")
     for (name, number) in value.values {
-        out.add("@inlinable package static var \(Names.member(name)): Self { Self(rawValue: \(number)) }")
+        out.add("package static var \(Names.member(name)): Self { Self(rawValue: \(number)) }")
     }
     out.open("package static let descriptor = EnumDescriptor(")
     out.open("\"\(full.dropFirst())\", [")

@@ -108,10 +108,10 @@ package enum AgentPB {
     package struct Check: WireMessage {
         package struct Verdict: WireEnum {
             package var rawValue: Int32
-            @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-            @inlinable package static var pass: Self { Self(rawValue: 0) }
-            @inlinable package static var warn: Self { Self(rawValue: 1) }
-            @inlinable package static var fail: Self { Self(rawValue: 2) }
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var pass: Self { Self(rawValue: 0) }
+            package static var warn: Self { Self(rawValue: 1) }
+            package static var fail: Self { Self(rawValue: 2) }
             package static let descriptor = EnumDescriptor(
                 "coveyagentpb.Check.Verdict",
                 [
@@ -460,10 +460,10 @@ package enum AgentPB {
     package struct HostDifference: WireMessage {
         package struct Kind: WireEnum {
             package var rawValue: Int32
-            @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-            @inlinable package static var file: Self { Self(rawValue: 0) }
-            @inlinable package static var unit: Self { Self(rawValue: 1) }
-            @inlinable package static var certificate: Self { Self(rawValue: 2) }
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var file: Self { Self(rawValue: 0) }
+            package static var unit: Self { Self(rawValue: 1) }
+            package static var certificate: Self { Self(rawValue: 2) }
             package static let descriptor = EnumDescriptor(
                 "coveyagentpb.HostDifference.Kind",
                 [
@@ -1567,17 +1567,17 @@ package enum AgentPB {
     package struct ControlRequest: WireMessage {
         package struct Verb: WireEnum {
             package var rawValue: Int32
-            @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-            @inlinable package static var none: Self { Self(rawValue: 0) }
-            @inlinable package static var start: Self { Self(rawValue: 1) }
-            @inlinable package static var stop: Self { Self(rawValue: 2) }
-            @inlinable package static var restart: Self { Self(rawValue: 3) }
-            @inlinable package static var enable: Self { Self(rawValue: 4) }
-            @inlinable package static var disable: Self { Self(rawValue: 5) }
-            @inlinable package static var mask: Self { Self(rawValue: 6) }
-            @inlinable package static var unmask: Self { Self(rawValue: 7) }
-            @inlinable package static var pause: Self { Self(rawValue: 8) }
-            @inlinable package static var resume: Self { Self(rawValue: 9) }
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var none: Self { Self(rawValue: 0) }
+            package static var start: Self { Self(rawValue: 1) }
+            package static var stop: Self { Self(rawValue: 2) }
+            package static var restart: Self { Self(rawValue: 3) }
+            package static var enable: Self { Self(rawValue: 4) }
+            package static var disable: Self { Self(rawValue: 5) }
+            package static var mask: Self { Self(rawValue: 6) }
+            package static var unmask: Self { Self(rawValue: 7) }
+            package static var pause: Self { Self(rawValue: 8) }
+            package static var resume: Self { Self(rawValue: 9) }
             package static let descriptor = EnumDescriptor(
                 "coveyagentpb.ControlRequest.Verb",
                 [

@@ -80,10 +80,10 @@ package struct User: WireMessage {
 package struct Permission: WireMessage {
     package struct Kind: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var read: Self { Self(rawValue: 0) }
-        @inlinable package static var write: Self { Self(rawValue: 1) }
-        @inlinable package static var readwrite: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var read: Self { Self(rawValue: 0) }
+        package static var write: Self { Self(rawValue: 1) }
+        package static var readwrite: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "authpb.Permission.Type",
             [

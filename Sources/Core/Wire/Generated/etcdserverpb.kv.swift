@@ -5,10 +5,10 @@ import Foundations
 package struct RangeRequest: WireMessage {
     package struct SortOrder: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var none: Self { Self(rawValue: 0) }
-        @inlinable package static var ascend: Self { Self(rawValue: 1) }
-        @inlinable package static var descend: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var none: Self { Self(rawValue: 0) }
+        package static var ascend: Self { Self(rawValue: 1) }
+        package static var descend: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.RangeRequest.SortOrder",
             [
@@ -20,12 +20,12 @@ package struct RangeRequest: WireMessage {
 
     package struct SortTarget: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var key: Self { Self(rawValue: 0) }
-        @inlinable package static var version: Self { Self(rawValue: 1) }
-        @inlinable package static var create: Self { Self(rawValue: 2) }
-        @inlinable package static var mod: Self { Self(rawValue: 3) }
-        @inlinable package static var value: Self { Self(rawValue: 4) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var key: Self { Self(rawValue: 0) }
+        package static var version: Self { Self(rawValue: 1) }
+        package static var create: Self { Self(rawValue: 2) }
+        package static var mod: Self { Self(rawValue: 3) }
+        package static var value: Self { Self(rawValue: 4) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.RangeRequest.SortTarget",
             [
@@ -672,11 +672,11 @@ package struct ResponseOp: WireMessage {
 package struct Compare: WireMessage {
     package struct CompareResult: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var equal: Self { Self(rawValue: 0) }
-        @inlinable package static var greater: Self { Self(rawValue: 1) }
-        @inlinable package static var less: Self { Self(rawValue: 2) }
-        @inlinable package static var notEqual: Self { Self(rawValue: 3) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var equal: Self { Self(rawValue: 0) }
+        package static var greater: Self { Self(rawValue: 1) }
+        package static var less: Self { Self(rawValue: 2) }
+        package static var notEqual: Self { Self(rawValue: 3) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.Compare.CompareResult",
             [
@@ -689,12 +689,12 @@ package struct Compare: WireMessage {
 
     package struct CompareTarget: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var version: Self { Self(rawValue: 0) }
-        @inlinable package static var create: Self { Self(rawValue: 1) }
-        @inlinable package static var mod: Self { Self(rawValue: 2) }
-        @inlinable package static var value: Self { Self(rawValue: 3) }
-        @inlinable package static var lease: Self { Self(rawValue: 4) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var version: Self { Self(rawValue: 0) }
+        package static var create: Self { Self(rawValue: 1) }
+        package static var mod: Self { Self(rawValue: 2) }
+        package static var value: Self { Self(rawValue: 3) }
+        package static var lease: Self { Self(rawValue: 4) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.Compare.CompareTarget",
             [

@@ -4,10 +4,10 @@ import Foundations
 
 package struct AlarmType: WireEnum {
     package var rawValue: Int32
-    @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-    @inlinable package static var none: Self { Self(rawValue: 0) }
-    @inlinable package static var nospace: Self { Self(rawValue: 1) }
-    @inlinable package static var corrupt: Self { Self(rawValue: 2) }
+    package init(rawValue: Int32) { self.rawValue = rawValue }
+    package static var none: Self { Self(rawValue: 0) }
+    package static var nospace: Self { Self(rawValue: 1) }
+    package static var corrupt: Self { Self(rawValue: 2) }
     package static let descriptor = EnumDescriptor(
         "etcdserverpb.AlarmType",
         [
@@ -304,10 +304,10 @@ package struct MoveLeaderResponse: WireMessage {
 package struct AlarmRequest: WireMessage {
     package struct AlarmAction: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var get: Self { Self(rawValue: 0) }
-        @inlinable package static var activate: Self { Self(rawValue: 1) }
-        @inlinable package static var deactivate: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var get: Self { Self(rawValue: 0) }
+        package static var activate: Self { Self(rawValue: 1) }
+        package static var deactivate: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.AlarmRequest.AlarmAction",
             [
@@ -430,10 +430,10 @@ package struct AlarmResponse: WireMessage {
 package struct DowngradeRequest: WireMessage {
     package struct DowngradeAction: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var validate: Self { Self(rawValue: 0) }
-        @inlinable package static var enable: Self { Self(rawValue: 1) }
-        @inlinable package static var cancel: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var validate: Self { Self(rawValue: 0) }
+        package static var enable: Self { Self(rawValue: 1) }
+        package static var cancel: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.DowngradeRequest.DowngradeAction",
             [

@@ -62,9 +62,9 @@ package struct WatchRequest: WireMessage {
 package struct WatchCreateRequest: WireMessage {
     package struct FilterType: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var noput: Self { Self(rawValue: 0) }
-        @inlinable package static var nodelete: Self { Self(rawValue: 1) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var noput: Self { Self(rawValue: 0) }
+        package static var nodelete: Self { Self(rawValue: 1) }
         package static let descriptor = EnumDescriptor(
             "etcdserverpb.WatchCreateRequest.FilterType",
             [

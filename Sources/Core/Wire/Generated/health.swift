@@ -36,11 +36,11 @@ package enum HealthPB {
     package struct HealthCheckResponse: WireMessage {
         package struct ServingStatus: WireEnum {
             package var rawValue: Int32
-            @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-            @inlinable package static var unknown: Self { Self(rawValue: 0) }
-            @inlinable package static var serving: Self { Self(rawValue: 1) }
-            @inlinable package static var notServing: Self { Self(rawValue: 2) }
-            @inlinable package static var serviceUnknown: Self { Self(rawValue: 3) }
+            package init(rawValue: Int32) { self.rawValue = rawValue }
+            package static var unknown: Self { Self(rawValue: 0) }
+            package static var serving: Self { Self(rawValue: 1) }
+            package static var notServing: Self { Self(rawValue: 2) }
+            package static var serviceUnknown: Self { Self(rawValue: 3) }
             package static let descriptor = EnumDescriptor(
                 "grpc.health.v1.HealthCheckResponse.ServingStatus",
                 [

@@ -104,9 +104,9 @@ package struct KeyValueView: ~Escapable {
 package struct Event: WireMessage {
     package struct EventType: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var put: Self { Self(rawValue: 0) }
-        @inlinable package static var delete: Self { Self(rawValue: 1) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var put: Self { Self(rawValue: 0) }
+        package static var delete: Self { Self(rawValue: 1) }
         package static let descriptor = EnumDescriptor(
             "mvccpb.Event.EventType",
             [

@@ -5,10 +5,10 @@ import Foundations
 package enum RaftPB {
     package struct EntryType: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var entryNormal: Self { Self(rawValue: 0) }
-        @inlinable package static var entryConfChange: Self { Self(rawValue: 1) }
-        @inlinable package static var entryConfChangeV2: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var entryNormal: Self { Self(rawValue: 0) }
+        package static var entryConfChange: Self { Self(rawValue: 1) }
+        package static var entryConfChangeV2: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "raftpb.EntryType",
             [
@@ -20,31 +20,31 @@ package enum RaftPB {
 
     package struct MessageType: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var msgHup: Self { Self(rawValue: 0) }
-        @inlinable package static var msgBeat: Self { Self(rawValue: 1) }
-        @inlinable package static var msgProp: Self { Self(rawValue: 2) }
-        @inlinable package static var msgApp: Self { Self(rawValue: 3) }
-        @inlinable package static var msgAppResp: Self { Self(rawValue: 4) }
-        @inlinable package static var msgVote: Self { Self(rawValue: 5) }
-        @inlinable package static var msgVoteResp: Self { Self(rawValue: 6) }
-        @inlinable package static var msgSnap: Self { Self(rawValue: 7) }
-        @inlinable package static var msgHeartbeat: Self { Self(rawValue: 8) }
-        @inlinable package static var msgHeartbeatResp: Self { Self(rawValue: 9) }
-        @inlinable package static var msgUnreachable: Self { Self(rawValue: 10) }
-        @inlinable package static var msgSnapStatus: Self { Self(rawValue: 11) }
-        @inlinable package static var msgCheckQuorum: Self { Self(rawValue: 12) }
-        @inlinable package static var msgTransferLeader: Self { Self(rawValue: 13) }
-        @inlinable package static var msgTimeoutNow: Self { Self(rawValue: 14) }
-        @inlinable package static var msgReadIndex: Self { Self(rawValue: 15) }
-        @inlinable package static var msgReadIndexResp: Self { Self(rawValue: 16) }
-        @inlinable package static var msgPreVote: Self { Self(rawValue: 17) }
-        @inlinable package static var msgPreVoteResp: Self { Self(rawValue: 18) }
-        @inlinable package static var msgStorageAppend: Self { Self(rawValue: 19) }
-        @inlinable package static var msgStorageAppendResp: Self { Self(rawValue: 20) }
-        @inlinable package static var msgStorageApply: Self { Self(rawValue: 21) }
-        @inlinable package static var msgStorageApplyResp: Self { Self(rawValue: 22) }
-        @inlinable package static var msgForgetLeader: Self { Self(rawValue: 23) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var msgHup: Self { Self(rawValue: 0) }
+        package static var msgBeat: Self { Self(rawValue: 1) }
+        package static var msgProp: Self { Self(rawValue: 2) }
+        package static var msgApp: Self { Self(rawValue: 3) }
+        package static var msgAppResp: Self { Self(rawValue: 4) }
+        package static var msgVote: Self { Self(rawValue: 5) }
+        package static var msgVoteResp: Self { Self(rawValue: 6) }
+        package static var msgSnap: Self { Self(rawValue: 7) }
+        package static var msgHeartbeat: Self { Self(rawValue: 8) }
+        package static var msgHeartbeatResp: Self { Self(rawValue: 9) }
+        package static var msgUnreachable: Self { Self(rawValue: 10) }
+        package static var msgSnapStatus: Self { Self(rawValue: 11) }
+        package static var msgCheckQuorum: Self { Self(rawValue: 12) }
+        package static var msgTransferLeader: Self { Self(rawValue: 13) }
+        package static var msgTimeoutNow: Self { Self(rawValue: 14) }
+        package static var msgReadIndex: Self { Self(rawValue: 15) }
+        package static var msgReadIndexResp: Self { Self(rawValue: 16) }
+        package static var msgPreVote: Self { Self(rawValue: 17) }
+        package static var msgPreVoteResp: Self { Self(rawValue: 18) }
+        package static var msgStorageAppend: Self { Self(rawValue: 19) }
+        package static var msgStorageAppendResp: Self { Self(rawValue: 20) }
+        package static var msgStorageApply: Self { Self(rawValue: 21) }
+        package static var msgStorageApplyResp: Self { Self(rawValue: 22) }
+        package static var msgForgetLeader: Self { Self(rawValue: 23) }
         package static let descriptor = EnumDescriptor(
             "raftpb.MessageType",
             [
@@ -77,10 +77,10 @@ package enum RaftPB {
 
     package struct ConfChangeTransition: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var confChangeTransitionAuto: Self { Self(rawValue: 0) }
-        @inlinable package static var confChangeTransitionJointImplicit: Self { Self(rawValue: 1) }
-        @inlinable package static var confChangeTransitionJointExplicit: Self { Self(rawValue: 2) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var confChangeTransitionAuto: Self { Self(rawValue: 0) }
+        package static var confChangeTransitionJointImplicit: Self { Self(rawValue: 1) }
+        package static var confChangeTransitionJointExplicit: Self { Self(rawValue: 2) }
         package static let descriptor = EnumDescriptor(
             "raftpb.ConfChangeTransition",
             [
@@ -92,11 +92,11 @@ package enum RaftPB {
 
     package struct ConfChangeType: WireEnum {
         package var rawValue: Int32
-        @inlinable package init(rawValue: Int32) { self.rawValue = rawValue }
-        @inlinable package static var confChangeAddNode: Self { Self(rawValue: 0) }
-        @inlinable package static var confChangeRemoveNode: Self { Self(rawValue: 1) }
-        @inlinable package static var confChangeUpdateNode: Self { Self(rawValue: 2) }
-        @inlinable package static var confChangeAddLearnerNode: Self { Self(rawValue: 3) }
+        package init(rawValue: Int32) { self.rawValue = rawValue }
+        package static var confChangeAddNode: Self { Self(rawValue: 0) }
+        package static var confChangeRemoveNode: Self { Self(rawValue: 1) }
+        package static var confChangeUpdateNode: Self { Self(rawValue: 2) }
+        package static var confChangeAddLearnerNode: Self { Self(rawValue: 3) }
         package static let descriptor = EnumDescriptor(
             "raftpb.ConfChangeType",
             [
