@@ -18,7 +18,7 @@ struct KeyIntervals {
     }
 
     func contains(_ key: [UInt8]) -> Bool {
-        let after = starts.partitioningIndex { $0.compare(key) > 0 }
+        let after = starts.prefixCount { $0.compare(key) <= 0 }
         return after > 0 && key.compare(ends[after - 1]) < 0
     }
 

@@ -60,7 +60,7 @@ extension KeyValueStore {
 
     /// Takes the first element of a queue, and the revision that it means out of the index.
     func drop(_ garbage: Garbage, _ isTombstone: Bool) -> KeyVersion {
-        if isTombstone { tombstones.dropFirst() } else { superseded.dropFirst() }
+        if isTombstone { tombstones.removeFirst() } else { superseded.removeFirst() }
         let index = index
         let latest = index.entries.latest(garbage.entry)
         // Soon nothing in the store tells of this deletion, and the saved index still has what was deleted.

@@ -42,7 +42,7 @@ struct RestoredGarbage {
     }
 
     /// Those of later calls must be newer.
-    consuming func move(to superseded: inout Fifo<KeyValueStore.Garbage>, _ tombstones: inout Fifo<KeyValueStore.Garbage>) {
+    consuming func move(to superseded: inout PagedList<KeyValueStore.Garbage>, _ tombstones: inout PagedList<KeyValueStore.Garbage>) {
         for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
         for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
     }

@@ -91,11 +91,9 @@ extension KeyValueStore {
     /// A list of very many changes that grows takes milliseconds each time it is moved, so it gets its whole room at first.
     package func makeRoom(forDeleting count: Int) {
         guard count > 1_000 else { return }
-        changes.makeRoom(for: count)
-        batch.makeRoom(for: count)
-        pending.makeRoom(for: count)
-        superseded.makeRoom(for: count)
-        tombstones.makeRoom(for: count)
+        // Something may follow: the end of the lease, the rest of the transaction, the consistent index.
+        changes.makeRoom(for: count + 1_000)
+        batch.makeRoom(for: count + 1_000)
     }
 
     /// Deletes an existing key.

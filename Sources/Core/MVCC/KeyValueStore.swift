@@ -111,8 +111,8 @@ package final class KeyValueStore {
     var hideKeys: (() -> Void)?
 
     /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
-    var superseded = Fifo<Garbage>()
-    var tombstones = Fifo<Garbage>()
+    var superseded = PagedList<Garbage>()
+    var tombstones = PagedList<Garbage>()
     /// Stored revisions without a key. The next compaction at or above them deletes them.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
     /// The revisions that are being read in pieces.

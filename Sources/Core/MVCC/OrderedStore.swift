@@ -144,3 +144,10 @@ extension OrderedStore {
         while let piece = reader.next(view), take(piece) {}
     }
 }
+
+extension Array {
+    /// Takes the memory for so many further elements now. Twice as much as before at least, so that this can be called again and again.
+    mutating func makeRoom(for more: Int) {
+        if count + more > capacity { reserveCapacity(Swift.max(count + more, 2 * capacity)) }
+    }
+}

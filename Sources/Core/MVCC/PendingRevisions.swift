@@ -13,7 +13,7 @@ package struct LargeMemory: Sendable {
     static let bytesMin = 4 << 20
 
     let bytes: [UInt8]
-    let items: [PendingRevisions.Item]
+    let items: [[PendingRevisions.Item]]
     var changes: [KeyValueStore.Change] = []
 }
 
@@ -26,20 +26,18 @@ struct PendingRevisions {
         var stored: Range<Int>
     }
 
-    private var items = Fifo<Item>()
+    private var items = PagedList<Item>()
     /// The bytes of submitted batches, with consecutive numbers. They are released one by one, because during continuous writes
     /// there is always one that waits.
     private var sealed = Deque<(number: UInt64, bytes: [UInt8])>()
     private(set) var sealedBytes = 0
 
     var count: Int { items.count }
-    var firstRevision: Revision? { items.first?.revision }
+    var firstRevision: Revision? { items.isEmpty ? nil : items[0].revision }
 
     subscript(_ i: Int) -> Item { items[i] }
 
     mutating func append(_ item: Item) { items.append(item) }
-
-    mutating func makeRoom(for more: Int) { items.makeRoom(for: more) }
 
     /// Called when the current batch was submitted to the store.
     mutating func seal(_ number: UInt64, _ bytes: [UInt8]) {
@@ -53,7 +51,7 @@ struct PendingRevisions {
         while let first = sealed.first, first.number <= number {
             sealedBytes -= first.bytes.count
             sealed.removeFirst()
-            let list = items.dropFirst(items.prefixCount { $0.batch <= first.number })
+            let list = items.takeFirst(items.prefixCount { $0.batch <= first.number })
             if first.bytes.count >= LargeMemory.bytesMin { large = LargeMemory(bytes: first.bytes, items: list) }
         }
         return large
@@ -61,9 +59,9 @@ struct PendingRevisions {
 
     /// Nil when the revision is not pending, because the store has it.
     func find(_ revision: Revision) -> Item? {
-        guard let first = items.first, first.revision <= revision else { return nil }
+        guard let first = firstRevision, first <= revision else { return nil }
         // Most transactions change one key, so the difference of the revisions is a good first guess.
-        let guess = Int(revision.main - first.revision.main)
+        let guess = Int(revision.main - first.main)
         if guess < items.count && items[guess].revision == revision { return items[guess] }
         let i = items.prefixCount { $0.revision < revision }
         invariant(i < items.count && items[i].revision == revision, "revision \(revision) is pending")

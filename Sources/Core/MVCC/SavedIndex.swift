@@ -64,8 +64,8 @@ struct SavedIndex {
     private(set) var currentRevision: Int64
     private(set) var compactedRevision: Int64
     private(set) var finishedCompaction: Int64
-    private(set) var superseded = Fifo<KeyValueStore.Garbage>()
-    private(set) var tombstones = Fifo<KeyValueStore.Garbage>()
+    private(set) var superseded = PagedList<KeyValueStore.Garbage>()
+    private(set) var tombstones = PagedList<KeyValueStore.Garbage>()
     private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
     private(set) var leases: [(key: [UInt8], lease: Int64)] = []
 
@@ -120,10 +120,9 @@ struct SavedIndex {
         }
     }
 
-    private static func queue(_ file: any SavedIndexReader, _ count: Int) -> Fifo<KeyValueStore.Garbage>? {
+    private static func queue(_ file: any SavedIndexReader, _ count: Int) -> PagedList<KeyValueStore.Garbage>? {
         guard let numbers = file.numbers(2 * count) else { return nil }
-        var queue = Fifo<KeyValueStore.Garbage>()
-        queue.makeRoom(for: count)
+        var queue = PagedList<KeyValueStore.Garbage>()
         for i in stride(from: 0, to: numbers.count, by: 2) {
             let place = numbers[i + 1]
             queue.append(
@@ -163,7 +162,7 @@ extension KeyValueStore {
         if !keys.isEmpty { file.write(keys.rawSpan) }
     }
 
-    private func numbers(_ queue: Fifo<Garbage>) -> [UInt64] {
+    private func numbers(_ queue: PagedList<Garbage>) -> [UInt64] {
         var numbers: [UInt64] = []
         numbers.reserveCapacity(2 * queue.count)
         for i in 0..<queue.count {

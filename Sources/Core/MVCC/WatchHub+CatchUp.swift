@@ -170,7 +170,7 @@ extension WatchHub {
     private func serve(_ picked: [Number], _ slice: Slice, _ store: KeyValueStore, _ sink: some WatchSink) {
         var last: (changes: [Int32], withPrevious: Bool, block: WatchEventBlock)?
         for number in picked.sorted() {
-            let low = slice.hits.partitioningIndex { $0.watcher >= number }
+            let low = slice.hits.prefixCount { $0.watcher < number }
             var high = low
             while high < slice.hits.count && slice.hits[high].watcher == number { high += 1 }
             if high > low {
@@ -216,18 +216,5 @@ extension WatchHub {
                 previous: previous)
         }
         return encoder.block()
-    }
-}
-
-extension Array {
-    /// The number of leading elements for which `condition` is false. After the first true it must stay true.
-    func partitioningIndex(where condition: (Element) -> Bool) -> Int {
-        var low = 0
-        var high = count
-        while low < high {
-            let middle = (low + high) / 2
-            if condition(self[middle]) { high = middle } else { low = middle + 1 }
-        }
-        return low
     }
 }

@@ -117,7 +117,7 @@ package final class WatchHub {
 
     var synced: WatcherIndex
     /// Lagging watchers in the order of their turns. An entry with an outdated ticket is ignored.
-    private var turns = Fifo<(watcher: Number, ticket: Int32)>()
+    private var turns = PagedList<(watcher: Number, ticket: Int32)>()
     private var lastTicket: Int32 = 0
     private(set) var laggingCount = 0
     /// The watchers of the current pass by key, and their places there. Empty between passes.
@@ -362,7 +362,7 @@ package final class WatchHub {
     /// Removes the next lagging watcher from the queue. It stays parked until it is added again.
     func takeLagging() -> Number? {
         while let turn = turns.first {
-            turns.dropFirst()
+            turns.removeFirst()
             let watcher = watchers[Int(turn.watcher)]
             guard watcher.state == .lagging, watcher.place == turn.ticket else { continue }
             removeLagging(turn.watcher)

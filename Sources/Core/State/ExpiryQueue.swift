@@ -5,6 +5,8 @@
 // operation, and the heap holds one entry for each thing, however often it is renewed. An entry whose generation no longer matches
 // its slot belongs to something that is gone, and is dropped.
 
+import Foundations
+
 /// Monotonic time in nanoseconds. Only differences mean anything.
 package typealias Nanoseconds = Int64
 
@@ -47,12 +49,12 @@ struct ExpiryQueue {
         var generation: UInt32
     }
 
-    private var heap: [Entry] = []
+    private var heap = PagedList<Entry>()
 
     var count: Int { heap.count }
     var earliest: Nanoseconds? { heap.first?.time }
 
-    mutating func removeAll() { heap.removeAll(keepingCapacity: true) }
+    mutating func removeAll() { heap = PagedList() }
 
     mutating func push(_ entry: Entry) {
         heap.append(entry)
@@ -67,8 +69,7 @@ struct ExpiryQueue {
 
     /// Removes and returns the earliest entry if it is due.
     mutating func popDue(_ now: Nanoseconds) -> Entry? {
-        guard let first = heap.first, first.time <= now else { return nil }
-        let last = heap.removeLast()
+        guard let first = heap.first, first.time <= now, let last = heap.popLast() else { return nil }
         if !heap.isEmpty {
             heap[0] = last
             sink(0)
@@ -78,7 +79,8 @@ struct ExpiryQueue {
 
     /// Replaces the whole content in linear time.
     mutating func rebuild(_ entries: [Entry]) {
-        heap = entries
+        removeAll()
+        for entry in entries { heap.append(entry) }
         for i in stride(from: heap.count / 2 - 1, through: 0, by: -1) { sink(i) }
     }
 
