@@ -111,6 +111,8 @@ def reads(measure, node, keys):
 
     past = node.put("other", "1").header.revision - 1
     measure("range", lambda: len(call("KV/Range", **ALL).kvs))
+    measure("from the last key to the first", lambda: len(call("KV/Range", sort_order=DESCEND, **ALL).kvs))
+    measure("filtered by revision", lambda: len(call("KV/Range", min_mod_revision=1, max_create_revision=past, **ALL).kvs))
     measure("count in the past", lambda: call("KV/Range", count_only=True, revision=past, **ALL).count, is_quick=True)
     measure("ten, sorted by revision", lambda: call("KV/Range", limit=10, sort_order=DESCEND, sort_target=MOD, **ALL).count, is_quick=True)
     measure("ten, sorted by value", lambda: call("KV/Range", limit=10, sort_order=DESCEND, sort_target=BY_VALUE, **ALL).count)

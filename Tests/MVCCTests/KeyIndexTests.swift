@@ -127,6 +127,12 @@ import Testing
                 found.append([UInt8](index.key(ref)))
             }
             #expect(found == wanted)
+            for isOpen in [false, true] {
+                var scan = index.scan(from: from.rawSpan, to: to.rawSpan, isOpen: isOpen)
+                let refs = Array(AnyIterator { Optional(index.previous(&scan)).flatMap { $0 == 0 ? nil : $0 } })
+                let backwards = refs.filter { !index.entries.isTombstone($0) }.map { [UInt8](index.key($0)) }
+                #expect(backwards.reversed() == (isOpen ? sorted.filter { !StoreModel.less($0, from) } : wanted))
+            }
             #expect(index.countAlive(from: from.rawSpan, to: to.rawSpan) == wanted.count || !StoreModel.less(from, to))
             #expect(index.countAlive(from: from.rawSpan) == sorted.filter { !StoreModel.less($0, from) }.count)
             #expect((index.version(of: to.rawSpan, at: .max) != nil) == (model[to] != nil))

@@ -163,6 +163,22 @@ final class KeyIndex {
         }
     }
 
+    /// Takes the last entry off an iteration, or returns 0.
+    func previous(_ scan: inout Scan) -> Ref {
+        if scan.end.leaf == 0 {
+            var node = root
+            for _ in 0..<height { node = arena.load32(node, KeyIndex.childrenOffset + 4 * (nodes.count(node) - 1)) }
+            scan.end = Position(leaf: node, slot: nodes.count(node))
+        }
+        while scan.end.slot == 0, scan.end.leaf != scan.position.leaf {
+            let leaf = arena.load32(scan.end.leaf, KeyIndex.previousOffset)
+            scan.end = Position(leaf: leaf, slot: nodes.count(leaf))
+        }
+        if scan.end.leaf == scan.position.leaf && scan.end.slot <= scan.position.slot { return 0 }
+        scan.end.slot -= 1
+        return entry(scan.end.leaf, scan.end.slot)
+    }
+
     private func advance(_ scan: inout Scan) -> Bool {
         let leaf = scan.position.leaf
         let following = leaf == scan.end.leaf ? 0 : arena.load32(leaf, KeyIndex.nextOffset)

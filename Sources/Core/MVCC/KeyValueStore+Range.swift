@@ -79,6 +79,9 @@ extension RangeOptions {
         // The index does not know the size of a large pair. It is between 64 KiB and the limit for requests.
         return 256 + (version.storedBytes == 0 ? 1 << 18 : Int(version.storedBytes))
     }
+
+    /// To look at a stored pair costs as much as to pass so many keys in the index.
+    func stepsToRead(_ version: KeyVersion) -> Int { 16 + weight(version) >> 10 }
 }
 
 extension KeyValueStore {
@@ -111,7 +114,7 @@ extension KeyValueStore {
         if weightMax == 0 { return RangeResult(rest: RangeRest(postponed(key, end, at: main, options))) }
         if end.byteCount == 0 { return one(key, at: main, options, tag, &bytes) }
         if options.keepsKeyOrder && !options.filters { return inOrder(key, end, at: main, options, tag, weightMax, &bytes) }
-        return sorted(key, end, at: main, options, tag, weightMax, &bytes)
+        return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
     }
 
     /// Appends the pairs that a change of these keys is about to replace, and returns what is left of them.
@@ -126,9 +129,9 @@ extension KeyValueStore {
     }
 
     private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
-        if options.keepsKeyOrder && !options.filters { return cursor(key, end, options, at: main) }
+        if options.target == .key { return cursor(key, end, options, at: main) }
         let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
-        return cursor(over: RangeSearch(key, end.rawSpan, options, at: main), from: 0, options, at: main)
+        return cursor(over: RangeSearch(key, end.rawSpan, options), options, at: main)
     }
 
     /// Keys that are passed in one turn cost as much as copying some bytes each.
@@ -344,37 +347,24 @@ extension KeyValueStore {
         return known
     }
 
-    // MARK: Sorted and filtered
-
-    private func sorted(
-        _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ tag: UInt8, _ weightMax: Int,
-        _ bytes: inout [UInt8]
-    ) -> RangeResult {
-        let search = RangeSearch(key, end, options, at: main)
-        var result = RangeResult()
-        repeat {
-            search.step(self, budget: Self.stepsMax(weightMax))
-        } while !search.isDone && weightMax == .max
-        guard search.isDone else {
-            result.rest = RangeRest(cursor(over: search, from: 0, options, at: main))
-            return result
-        }
-        result.count = search.count
-        result.more = search.more
+    /// Of a sorted or filtered answer.
+    private func beginning(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
+        var (cursor, result) = (whole, RangeResult())
+        let options = cursor.options
         var pairs = Gathering(self, options, tag)
         var weightLeft = weightMax
-        while result.pairs < search.pairCount {
-            breather.step()
-            let version = search[result.pairs]
-            pairs.add(version, self, &bytes)
-            result.pairs += 1
-            weightLeft -= options.weight(version)
-            if weightLeft <= 0 {
-                result.rest = RangeRest(cursor(over: search, from: result.pairs, options, at: main))
-                break
+        repeat {
+            let steps = weightMax == .max ? 1_024 : Self.stepsMax(weightMax)
+            cursor.advance(self, stepsMax: steps) { version in
+                pairs.add(version, self, &bytes)
+                result.pairs += 1
+                weightLeft -= options.weight(version)
+                return weightLeft > 0
             }
-        }
+            if !cursor.isFinished { breather.step(by: steps) }
+        } while !cursor.isFinished && weightMax == .max
         pairs.finish(self, &bytes)
+        if cursor.isFinished { (result.count, result.more) = (cursor.count, cursor.more) } else { result.rest = RangeRest(cursor) }
         return result
     }
 }

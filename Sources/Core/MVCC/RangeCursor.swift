@@ -5,8 +5,8 @@
 //     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
 //     read(&cursor) until finished  -> the pairs
 //
-// In key order a cursor consists of one key, so its size does not depend on the length of the answer. A sorted or filtered answer
-// has to be found first (`RangeSearch`), and without a small limit needs a list with 24 bytes for each pair.
+// In the order of keys, either way and with or without filters, a cursor consists of one key, so its size does not depend on the length of
+// the answer. An answer in another order has to be found first (`RangeSearch`), and without a small limit needs 24 bytes for each pair.
 
 import Foundations
 
@@ -52,8 +52,8 @@ package struct RangeCursor {
         self.total = total
     }
 
-    fileprivate init(_ search: RangeSearch, from next: Int, _ options: RangeOptions, _ hold: RevisionHold) {
-        source = .search(search, next: next)
+    fileprivate init(_ search: RangeSearch, _ options: RangeOptions, _ hold: RevisionHold) {
+        source = .search(search, next: 0)
         self.options = options
         self.hold = hold
         (remaining, given, walked) = (0, 0, 0)
@@ -62,7 +62,7 @@ package struct RangeCursor {
     /// Takes over the counts of a copy that went ahead, so that keys are counted only once.
     package mutating func learn(from ahead: RangeCursor) {
         invariant(ahead.isFinished, "a count is known at the end")
-        total = ahead.count
+        (total, more) = (ahead.count, ahead.more)
     }
 
     func check(_ store: KeyValueStore) throws(KeyValueError) {
@@ -78,9 +78,11 @@ package struct RangeCursor {
         case .keys(let from, let end, let isOpen):
             guard let last = walk(store, from, end, isOpen, stepsMax, take) else { return finish(store, end) }
             let index = store.index
-            source = .keys(from: [UInt8](index.key(last)) + [0], to: end, isOpen: isOpen)
+            let key = [UInt8](index.key(last))
+            source = options.keepsKeyOrder ? .keys(from: key + [0], to: end, isOpen: isOpen) : .keys(from: from, to: key, isOpen: false)
         case .search(let search, var next):
-            guard search.isDone else { return search.step(store, budget: stepsMax) }
+            if !search.isDone { search.step(store, hold, budget: stepsMax) }
+            guard search.isDone else { return }
             let end = min(search.pairCount, next + stepsMax)
             var goesOn = true
             while goesOn && next < end {
@@ -99,32 +101,43 @@ package struct RangeCursor {
     ) -> KeyIndex.Ref? {
         let index = store.index
         let (main, changes) = (revision, hold.changes)
-        let isNow = main >= store.currentRevision && !store.isConcealed
+        let isNow = main >= store.currentRevision && !store.isWriting
+        let (ascends, filters) = (options.keepsKeyOrder, options.filters)
         var scan = index.scan(from: from.rawSpan, to: end.rawSpan, isOpen: isOpen)
         var steps = 0
         while true {
-            if remaining == 0 && total != nil { return nil }
-            let ref = isNow ? index.nextAlive(&scan) : index.next(&scan)
+            // With a filter, only a further pair that passes it shows that there are more.
+            if remaining == 0 && total != nil && (!filters || more) { return nil }
+            let ref = !ascends ? index.previous(&scan) : isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return nil }
             steps += 1
-            var goesOn = steps < stepsMax
+            var goesOn = true
             if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
                 walked += 1
-                if remaining > 0 {
+                let isWanted = !filters || (remaining > 0 || !more) && passes(version, store, &steps)
+                if isWanted && remaining > 0 {
                     remaining -= 1
                     given += 1
-                    if remaining == 0 { last = [UInt8](index.key(ref)) }
-                    if !take(version) { goesOn = false }
+                    if remaining == 0 && ascends && !filters { last = [UInt8](index.key(ref)) }
+                    goesOn = take(version)
+                } else if isWanted {
+                    more = true
                 }
             }
-            if !goesOn { return ref }
+            if !goesOn || steps >= stepsMax { return ref }
         }
+    }
+
+    private func passes(_ version: KeyVersion, _ store: KeyValueStore, _ steps: inout Int) -> Bool {
+        let needsRecord = version.version == 0 && (options.minCreateRevision != 0 || options.maxCreateRevision != 0)
+        if needsRecord { steps += options.stepsToRead(version) }
+        return options.accepts(create: (needsRecord ? store.complete(version) : version).createRevision, mod: version.revision.main)
     }
 
     private mutating func finish(_ store: KeyValueStore, _ end: [UInt8]) {
         isFinished = true
         count = total ?? walked
-        more = count > given && !options.countOnly
+        more = (options.filters ? more : count > given) && !options.countOnly
         if more, hold.changes == 0, let last { store.knownCounts.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
     }
 }
@@ -147,7 +160,7 @@ struct ListedVersion {
 }
 
 extension KeyValueStore {
-    /// Starts to read a range in pieces, in the order of keys and without filters. `end`: as in `range`.
+    /// Starts to read a range in pieces, in the order of keys. `end`: as in `range`.
     package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
         try checkRevision(options.revision)
         let isNow = options.revision <= 0 || options.revision == currentRevision
@@ -176,11 +189,9 @@ extension KeyValueStore {
             total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
-    /// The rest of a sorted or filtered answer.
-    func cursor(over search: RangeSearch, from next: Int, _ options: RangeOptions, at main: Int64) -> RangeCursor {
-        let hold = hold(main)
-        search.settle(hold)
-        return RangeCursor(search, from: next, options, hold)
+    /// The rest of an answer in another order.
+    func cursor(over search: RangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
+        RangeCursor(search, options, hold(main))
     }
 
     /// Adds the size of the next pairs as fields with a tag of one byte. `budget`: roughly how many keys to visit.

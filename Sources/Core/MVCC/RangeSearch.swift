@@ -1,6 +1,6 @@
-// Finds the pairs of a sorted or filtered answer: all keys of the range have to be looked at before the first pair is known. That may be
-// millions, so the search goes on from turn to turn. It sees the store as it was when it began. With a small limit only the best pairs so
-// far are kept, in order; otherwise all are collected and then sorted.
+// Finds the pairs of an answer that is sorted by something else than the key: all keys of the range have to be looked at before the first
+// pair is known. That may be millions, so the search goes on from turn to turn, at a revision that its cursor holds. With a small limit
+// only the best pairs so far are kept, in order; otherwise all are collected and then sorted.
 //
 //     step, step, ... until it is done  ->  count, more, pairs 0 ..< pairCount
 
@@ -23,9 +23,6 @@ final class RangeSearch {
     private var from: [UInt8]
     private let end: [UInt8]
     private let isOpen: Bool
-    private var main: Int64
-    /// See `RevisionHold.changes`.
-    private var changes = 0
     private var isCollected = false
     /// Without a filter, and in the order in which keys are found anyway, no more are looked at.
     private let seenMax: Int
@@ -37,16 +34,13 @@ final class RangeSearch {
     /// When sorting by value: the beginning of each.
     private var values = ValueBeginnings()
 
-    /// `main`: the revision; .max for now, which may be the middle of a transaction.
-    init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) {
+    init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) {
         self.options = options
-        self.main = main
         first = [UInt8](key)
         from = first
         self.end = [UInt8](end)
         isOpen = KeyValueStore.isOpenEnd(end)
-        let reorders = options.order == .descend || (options.order == .ascend && options.target != .key)
-        seenMax = reorders || options.filters ? Int.max : options.limit > 0 ? Int(min(options.limit, .max - 1)) + 1 : Int.max
+        seenMax = options.order != .none || options.filters ? Int.max : options.limit > 0 ? Int(min(options.limit, .max - 1)) + 1 : Int.max
         needsNumbers = options.filters || options.target == .version || options.target == .create
         bestCount = (1...Self.smallLimit).contains(options.limit) ? Int(options.limit) + 1 : nil
     }
@@ -58,36 +52,28 @@ final class RangeSearch {
     var pairCount: Int { options.limit > 0 ? min(Int(options.limit), found.count) : found.count }
 
     /// Pairs in the order of the answer.
-    subscript(_ place: Int) -> KeyVersion {
-        // Those sorted by key were found in the other order.
-        let isTurned = bestCount == nil && options.target == .key && options.effectiveOrder == .descend
-        return found[isTurned ? found.count - 1 - place : place].version.version
-    }
-
-    /// From the next turn on, later writes are not seen.
-    func settle(_ hold: RevisionHold) { (main, changes) = (hold.revision, hold.changes) }
+    subscript(_ place: Int) -> KeyVersion { found[place].version.version }
 
     /// Goes on for about as many keys. Looking at a stored pair counts as much as many of them.
-    func step(_ store: KeyValueStore, budget: Int) {
+    func step(_ store: KeyValueStore, _ hold: RevisionHold, budget: Int) {
         var budget = budget
-        if !isCollected { collect(store, &budget) }
+        if !isCollected { collect(store, hold, &budget) }
         if isCollected, !isDone, budget > 0 { sort(store, budget) }
     }
 
     private static let storedCost = 16
 
-    private func collect(_ store: KeyValueStore, _ budget: inout Int) {
+    private func collect(_ store: KeyValueStore, _ hold: RevisionHold, _ budget: inout Int) {
         let (index, first, start, end) = (store.index, first, from, end)
         // Dead keys can be passed over quickly when nothing was written since.
-        let isNow = main == .max || !store.isWriting && main >= store.currentRevision
+        let isNow = !store.isWriting && hold.revision >= store.currentRevision
         var scan = index.scan(from: start.rawSpan, to: end.rawSpan, isOpen: isOpen)
         // Keys of the past can only be counted one by one.
         while count < seenMax || !isNow {
             let ref = isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return finishCollecting() }
-            store.breather.step()
             budget -= 1
-            let version = isNow ? index.entries.latest(ref) : index.entries.version(ref, at: main, changes: changes)
+            let version = isNow ? index.entries.latest(ref) : index.entries.version(ref, at: hold.revision, changes: hold.changes)
             if let version, !version.isTombstone {
                 count += 1
                 if count <= seenMax { add(version, store, &budget) }
@@ -112,12 +98,12 @@ final class RangeSearch {
     }
 
     private func add(_ found: KeyVersion, _ store: KeyValueStore, _ budget: inout Int) {
-        if needsNumbers && found.version == 0 || options.target == .value { budget -= Self.storedCost + options.weight(found) >> 10 }
+        if needsNumbers && found.version == 0 || options.target == .value { budget -= options.stepsToRead(found) }
         let version = needsNumbers ? store.complete(found) : found
         guard options.accepts(create: version.createRevision, mod: version.revision.main) else { return }
         let rank: Int64 =
             switch options.target {
-            case .key: 0
+            case .key: unreachable("a cursor goes along the keys by itself")
             case .version: version.version
             case .create: version.createRevision
             case .mod: version.revision.main
@@ -132,7 +118,6 @@ final class RangeSearch {
         let descends = options.effectiveOrder == .descend
         func precedes(_ other: Found) -> Bool {
             switch options.target {
-            case .key: return descends
             case .value:
                 budget -= Self.storedCost
                 let order = store.valueOrder(new.version.version.revision, other.version.version.revision)
@@ -144,37 +129,29 @@ final class RangeSearch {
             guard precedes(found[count - 1]) else { return }
             found.removeLast()
         }
-        var (low, high) = (0, found.count)
-        while low < high {
-            let middle = (low + high) / 2
-            if precedes(found[middle]) { high = middle } else { low = middle + 1 }
-        }
-        budget -= (found.count - low) >> 7
-        found.insert(new, at: low)
+        let place = found.prefixCount { !precedes($0) }
+        budget -= (found.count - place) >> 7
+        found.insert(new, at: place)
     }
 
     private func finishCollecting() {
         isCollected = true
-        if options.target == .key || bestCount != nil { isDone = true } else { sorting = SlicedSort(found) }
+        if bestCount != nil { isDone = true } else { sorting = SlicedSort(found) }
         if !isDone { found = [] }
     }
 
     private func sort(_ store: KeyValueStore, _ budget: Int) {
-        let (descends, breather) = (options.effectiveOrder == .descend, store.breather)
+        let descends = options.effectiveOrder == .descend
         let precedes: (Found, Found) -> Bool
         if options.target == .value {
             precedes = { [values] one, other in
-                breather.step()
                 let order =
                     values.order(Int(one.rank), Int(other.rank))
                     ?? store.valueOrder(one.version.version.revision, other.version.version.revision)
                 return descends ? order > 0 : order < 0
             }
         } else {
-            precedes = { one, other in
-                breather.step()
-                return descends ? one.rank > other.rank : one.rank < other.rank
-            }
+            precedes = { descends ? $0.rank > $1.rank : $0.rank < $1.rank }
         }
         let budget = options.target == .value ? budget / (2 * Self.storedCost) + 1 : budget
         guard sorting?.step(budget: budget, precedes) != false else { return }
