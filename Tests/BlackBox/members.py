@@ -288,6 +288,15 @@ def leases(stage):
     expect(a.call("Lease/LeaseTimeToLive", ID=12345).TTL == -1, "a lease nobody granted")
     left = b.call("Lease/LeaseTimeToLive", ID=lease, keys=True)
     expect(left.grantedTTL == 6 and len(left.keys) == 5 and 3 <= left.TTL <= 6, "time to live on a follower: %s" % left)
+    # Very many keys are listed by the member that is asked, which must not be behind the one that took them.
+    large, keys = a.call("Lease/LeaseGrant", TTL=600).ID, [b"many/%04d" % i for i in range(1500)]
+    for start in range(0, len(keys), 100):
+        a.call("KV/Txn", success=[{"request_put": dict(key=key, lease=large)} for key in keys[start:start + 100]])
+        left = b.call("Lease/LeaseTimeToLive", ID=large, keys=True)
+        expect(list(left.keys) == keys[:start + 100] and left.grantedTTL == 600 >= left.TTL > 0, "%d keys of a lease" % len(left.keys))
+    a.call("Lease/LeaseRevoke", ID=large)
+    left = b.call("Lease/LeaseTimeToLive", ID=large, keys=True)
+    expect(left.TTL == -1 and not left.keys, "a large lease that was revoked")
     # The leader alone ends leases, for all.
     until("the short lease ended", lambda: all(n.get("short", serializable=True) is None for n in c), 30)
     until("and is gone everywhere", lambda: all(n.call("Lease/LeaseTimeToLive", ID=short).TTL == -1 for n in c), 30)

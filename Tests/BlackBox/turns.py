@@ -157,7 +157,8 @@ def deletions(measure, node, keys):
 
     node.call("Lease/LeaseGrant", ID=7, TTL=3600)
     fill(node, keys, lease=7)
-    measure("keys of a lease", lambda: len(node.call("Lease/LeaseTimeToLive", seconds=120, ID=7, keys=True).keys), 100, is_quick=True)
+    measure("keys of a lease", lambda: len(node.call("Lease/LeaseTimeToLive", seconds=120, ID=7, keys=True).keys), is_quick=True)
+    measure("the same in JSON", lambda: len(json.load(post(node, "lease/timetolive", ID=7, keys=True))["keys"]))
     measure("end of that lease", lambda: keys * bool(node.call("Lease/LeaseRevoke", seconds=120, ID=7)), DELETION)
     until("its keys are gone", lambda: node.call("KV/Range", count_only=True, **ALL).count == 0)
 

@@ -101,9 +101,9 @@ import Testing
     @Test func `listed by the time left on the leader, by id elsewhere`() throws {
         var lessor = leader()
         for (id, ttl) in [(1, 30), (2, 10), (3, 20)] as [(Int64, Int64)] { _ = try grant(&lessor, id, ttl) }
-        #expect(lessor.all().map(\.rawValue) == [2, 3, 1])
+        #expect(lessor.listing.ids.map(\.rawValue) == [2, 3, 1])
         lessor.demote()
-        #expect(lessor.all().map(\.rawValue) == [1, 2, 3])
+        #expect(lessor.listing.ids.map(\.rawValue) == [1, 2, 3])
     }
 
     @Test func `no more than 500 leases in half a second, each once`() throws {
@@ -204,7 +204,7 @@ import Testing
         settings.minimumTTL = 6
         var restored = Lessor(settings)
         try restored.restore(store.view())
-        #expect(restored.all().map(\.rawValue) == [-9, 7])
+        #expect(restored.listing.ids.map(\.rawValue) == [-9, 7])
         restored.promote(now: 0)
         #expect(restored.timeToLive(LeaseID(7), now: 0)! == (granted: 100, remaining: 41))
         #expect(restored.timeToLive(LeaseID(-9), now: 0)! == (granted: 6, remaining: 7))

@@ -494,13 +494,13 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(try follower.state.kv.hash(0) == asked.state.kv.hash(0), "seed \(seed)")
         #expect(try restarting.state.kv.hash(0) == asked.state.kv.hash(0), "seed \(seed)")
         for world in [follower, restarting] {
-            #expect(world.state.lessor.all().sorted() == asked.state.lessor.all().sorted(), "seed \(seed)")
-            for lease in asked.state.lessor.all() {
+            #expect(world.state.lessor.listing.ids.sorted() == asked.state.lessor.listing.ids.sorted(), "seed \(seed)")
+            for lease in asked.state.lessor.listing.ids {
                 #expect(world.state.lessor.sortedKeys(of: lease) == asked.state.lessor.sortedKeys(of: lease), "seed \(seed)")
             }
         }
         // Every lease holds exactly the live keys that name it.
-        for lease in asked.state.lessor.all() {
+        for lease in asked.state.lessor.listing.ids {
             for key in asked.state.lessor.sortedKeys(of: lease) ?? [] {
                 let found = asked.state.kv.keyValue(key.rawSpan, at: .max)
                 let stored = try #require(found)

@@ -129,3 +129,7 @@ extension Identity {
 }
 
 func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
+
+extension Lessor {
+    func sortedKeys(of id: LeaseID) -> [Bytes]? { keys(of: id).map { Array($0.all) } }
+}

@@ -117,9 +117,9 @@ private final class MiniServer {
                 keys: theirs.keys
             ).encoded()
         case "Lease/LeaseLeases":
-            try state.authoriseLeases(identity)
+            let listed = try state.lessor.listing.ids(forReaderOf: state.auth.restriction(identity, .read))
             let theirs = try LeaseLeasesResponse(decoding: recorded).leases
-            let ours = state.lessor.all().map { LeaseStatus(id: $0.rawValue) }
+            let ours = listed.map { LeaseStatus(id: $0.rawValue) }
             #expect(Set(ours.map(\.id)) == Set(theirs.map(\.id)))
             return LeaseLeasesResponse(header: state.responseHeader, leases: ours).encoded()
         default: throw NotHere()

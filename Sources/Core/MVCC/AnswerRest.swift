@@ -1,5 +1,5 @@
-// The rest of an answer that is too large for one turn: of a range, a deletion or a transaction. A message begins with its length,
-// so the rest is first measured, which needs only the index, and then found and read piece by piece:
+// The rest of an answer that is too large for one turn: of a range, a deletion, a transaction or a lease. A message begins with its
+// length, so the rest is first measured, which needs only the index, and then found and read piece by piece:
 //
 //     range(weightMax:) -> first pairs | measure ... measure | find, read ... find, read -> pairs, `more`, `count`
 //
@@ -12,6 +12,7 @@ package final class AnswerRest {
         case text([UInt8])
         /// Pairs as fields with this tag. Without one they are those of a range, followed by its `more` and `count`.
         case range(RangeCursor, tag: UInt8?)
+        case keys(ListedKeys)
         /// The messages around what follows, by their tags, up to `end`. Their lengths are not known yet.
         case begin([UInt8])
         case end
@@ -35,6 +36,9 @@ package final class AnswerRest {
     init(pairs cursor: RangeCursor, field tag: UInt8) { parts = [.range(cursor, tag: tag)] }
 
     package init(_ cursor: RangeCursor) { parts = [.range(cursor, tag: nil)] }
+
+    /// `keys`: in short lists.
+    package init(keys: [[[UInt8]]], field tag: UInt8) { parts = [.keys(ListedKeys(keys, field: tag))] }
 
     /// Whether it must be measured even for somebody who does not need the length of the whole.
     package var hasInnerLengths: Bool { parts.count > 1 }
@@ -61,6 +65,11 @@ package final class AnswerRest {
     /// Measures another part. True when the whole answer is measured.
     package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
         while sizes.count < parts.count {
+            if case .keys(let keys) = parts[sizes.count] {
+                guard let size = keys.measure(budget: AnswerRest.measuredKeys) else { return false }
+                sizes.append(size)
+                continue
+            }
             guard case .range(var cursor, let tag) = parts[sizes.count] else {
                 sizes.append(0)
                 continue
@@ -89,7 +98,7 @@ package final class AnswerRest {
         for i in parts.indices {
             switch parts[i] {
             case .text(let text): open[open.count - 1].size += text.count
-            case .range: open[open.count - 1].size += sizes[i]
+            case .range, .keys: open[open.count - 1].size += sizes[i]
             case .begin: open.append((i, 0))
             case .end:
                 guard let (begin, size) = open.popLast(), case .begin(let tags) = parts[begin] else { unreachable("messages are nested") }
@@ -125,6 +134,10 @@ package final class AnswerRest {
         guard next < parts.count, case .range(var cursor, let tag) = parts[next] else {
             var pairs = FoundPairs()
             pairs.addReady(before)
+            if next < parts.count, case .keys(let keys) = parts[next] {
+                pairs.addReady { keys.append(weightMax: weightMax, to: &$0) }
+                if keys.isFinished { next += 1 }
+            }
             return pairs
         }
         var pairs = try store.find(&cursor, field: tag ?? FoundPairs.rangeTag, after: before, weightMax: weightMax)

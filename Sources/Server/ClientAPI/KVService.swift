@@ -94,7 +94,7 @@ extension ClientAPI {
     }
 
     /// Those who want to know of the call must have been told.
-    private func sendLarge(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+    func sendLarge(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
         switch reply {
         case .call(let call), .noted(let call, _):
             var isWanted = false

@@ -25,34 +25,17 @@ extension ClientAPI {
         add("/etcdserverpb.Lease/LeaseTimeToLive", for: .user, LeaseTimeToLiveRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try state.authoriseTimeToLive(LeaseID(request.id), withKeys: request.keys, identity)
-            if member.isLeader { return timeToLive(request, { $0.encoded() }) { [member] in member.respond(reply, $0) } }
-            var internalRequest = LeasePB.LeaseInternalRequest()
-            internalRequest.leaseTimeToLiveRequest = request
-            forward("/leases/internal", body: internalRequest.encoded()) { [unowned self] result in
-                member.respond(
-                    reply,
-                    result.flatMap { answer in
-                        if answer.status == 404 {
-                            // This is not an error: a lease that does not exist has no time left.
-                            return .success(LeaseTimeToLiveResponse(header: header(), id: request.id, ttl: -1).encoded())
-                        }
-                        guard answer.status == 200,
-                            let decoded = try? LeasePB.LeaseInternalResponse(decoding: answer.body),
-                            var response = decoded.leaseTimeToLiveResponse
-                        else { return .failure(GRPCStatus(.unknown, answer.text)) }
-                        response.header = header()
-                        return .success(response.encoded())
-                    })
-            }
+            if member.isLeader { answer(timeToLive(request), withKeys: request.keys, reply) } else { askLeader(request, identity, reply) }
         }
         add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
-            try state.authoriseLeases(identity)
+            let readable = try state.auth.restriction(identity, .read)
             member.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
-                let (header, listing) = (header(), state.lessor.listing())
-                list(state.lessor.count) {
-                    LeaseLeasesResponse(header: header, leases: listing().map { LeaseStatus(id: $0.rawValue) }).encoded()
+                let (header, listing) = (header(), state.lessor.listing)
+                list(state.lessor.count) { () throws(GRPCStatus) in
+                    let leases = try listing.ids(forReaderOf: readable).map { LeaseStatus(id: $0.rawValue) }
+                    return LeaseLeasesResponse(header: header, leases: leases).encoded()
                 } _: { [member] in
                     member.respond(reply, $0)
                 }
@@ -66,34 +49,71 @@ extension ClientAPI {
         }
     }
 
-    /// `encode` may be called on another thread.
-    func timeToLive(
-        _ request: LeaseTimeToLiveRequest, _ encode: @escaping @Sendable (LeaseTimeToLiveResponse) -> Bytes,
-        _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void
-    ) {
-        let id = LeaseID(request.id)
-        let times = state.lessor.timeToLive(id, now: state.clock.now)
-        let response = LeaseTimeToLiveResponse(
+    /// So many leases, or keys of one, are listed at once.
+    private static let listedAtOnceMax = 1_000
+
+    /// Without the keys.
+    func timeToLive(_ request: LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse {
+        let times = state.lessor.timeToLive(LeaseID(request.id), now: state.clock.now)
+        return LeaseTimeToLiveResponse(
             header: header(), id: request.id, ttl: times.map { $0.remaining ?? 0 } ?? -1, grantedTTL: times?.granted ?? 0)
-        let keys = (request.keys ? state.lessor.keys(of: id) : nil) ?? KeySet()
-        let make: @Sendable () -> Bytes = {
-            var response = response
-            response.keys = Lessor.sorted(keys)
-            return encode(response)
-        }
-        list(keys.count, make, done)
     }
 
-    /// Sorts and encodes so many leases or keys: many of them on another thread.
-    private func list(_ count: Int, _ make: @escaping @Sendable () -> Bytes, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
-        guard count > 1_000 else { return done(.success(make())) }
+    private func answer(_ response: LeaseTimeToLiveResponse, withKeys: Bool, _ reply: Reply) {
+        var response = response
+        let keys = (withKeys ? state.lessor.keys(of: LeaseID(response.id)) : nil) ?? SortedKeys()
+        guard keys.count > Self.listedAtOnceMax else {
+            response.keys = Array(keys.all)
+            return member.respond(reply, .success(response.encoded()))
+        }
+        let beginning = response.encoded()
+        reply.began(member.accessLog, answerBytes: beginning.count, nil)
+        sendLarge(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
+    }
+
+    private func askLeader(_ request: LeaseTimeToLiveRequest, _ identity: Identity, _ reply: Reply) {
+        let id = LeaseID(request.id)
+        // The leader would send them all at once. This member has the same when it has caught up, and can send them in pieces.
+        let listsItself = request.keys && state.lessor.keys(of: id)?.count ?? 0 > Self.listedAtOnceMax
+        var asked = LeasePB.LeaseInternalRequest()
+        asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id, keys: request.keys && !listsItself)
+        forward("/leases/internal", body: asked.encoded()) { [unowned self] result in
+            let response: LeaseTimeToLiveResponse
+            do throws(GRPCStatus) { response = try timeToLive(of: id, try result.get()) } catch {
+                return member.respond(reply, .failure(error))
+            }
+            guard listsItself, response.ttl >= 0 else { return member.respond(reply, .success(response.encoded())) }
+            member.linearizable { [unowned self] failure in
+                if let failure { return member.respond(reply, .failure(failure)) }
+                do throws(GRPCStatus) { try state.authoriseLeaseKeys(id, .read, identity) } catch {
+                    return member.respond(reply, .failure(error))
+                }
+                answer(state.lessor.contains(id) ? response : timeToLive(request), withKeys: true, reply)
+            }
+        }
+    }
+
+    private func timeToLive(of id: LeaseID, _ answer: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
+        // This is not an error: a lease that does not exist has no time left.
+        if answer.status == 404 { return LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: -1) }
+        guard answer.status == 200, var response = (try? LeasePB.LeaseInternalResponse(decoding: answer.body))?.leaseTimeToLiveResponse
+        else { throw GRPCStatus(.unknown, answer.text) }
+        response.header = header()
+        return response
+    }
+
+    /// Encodes a whole list of so many leases or keys: a long one on another thread.
+    func list(
+        _ count: Int, _ make: @escaping @Sendable () throws(GRPCStatus) -> Bytes, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void
+    ) {
+        guard count > Self.listedAtOnceMax else { return done(Result(catching: make)) }
         // Lists must leave room for the reads that wait.
         guard waitingBytes < ClientAPI.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
         let bytes = min(16 * count, ClientAPI.waitingBytesMax / 4)
         waitingBytes += bytes
-        scans.run(member.loop, make) { [tether] answer in
+        scans.run(member.loop, { Result(catching: make) }) { [tether] answer in
             tether.owner?.waitingBytes -= bytes
-            done(.success(answer))
+            done(answer)
         }
     }
 

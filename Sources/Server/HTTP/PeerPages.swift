@@ -128,10 +128,13 @@ extension ClientAPI {
             guard let times = state.lessor.timeToLive(LeaseID(inner.id), now: state.clock.now), times.remaining ?? 0 >= 0 else {
                 return answer(.error(404, "lease not found"))
             }
-            timeToLive(inner) { found in
+            let found = timeToLive(inner)
+            let keys = (inner.keys ? state.lessor.keys(of: LeaseID(inner.id)) : nil) ?? SortedKeys()
+            list(keys.count) {
                 var response = LeasePB.LeaseInternalResponse()
                 response.leaseTimeToLiveResponse = found
                 response.leaseTimeToLiveResponse?.header = ResponseHeader()
+                response.leaseTimeToLiveResponse?.keys = Array(keys.all)
                 return response.encoded()
             } _: { result in
                 switch result {

@@ -110,10 +110,10 @@ struct History {
         for member in state.membership.members { crc.update(member.additionContext) }
         for id in state.membership.removed.sorted() { crc.update(id.rawValue) }
         for alarm in state.alarms.list() { crc.update(alarm.member) }
-        for lease in state.lessor.all().sorted() {
+        for lease in state.lessor.listing.ids.sorted() {
             crc.update(UInt64(bitPattern: lease.rawValue))
             crc.update(UInt64(bitPattern: state.lessor.timeToLive(lease, now: state.clock.now)?.granted ?? 0))
-            for key in state.lessor.sortedKeys(of: lease) ?? [] { crc.update(key) }
+            for key in (state.lessor.keys(of: lease) ?? SortedKeys()).all { crc.update(key) }
         }
         for user in state.auth.userList() {
             crc.update(user.bytes)

@@ -55,7 +55,7 @@ struct Leases {
     func checkEnd(_ state: StateMachine, now: Microseconds, electionTimeout: Microseconds) {
         // A revocation during a change of users is refused, and proposed again some seconds later.
         guard !state.auth.isEnabled else { return }
-        for id in state.lessor.all() {
+        for id in state.lessor.listing.ids {
             guard let lease = leases[id] else { continue }
             let end = max(lease.renewedAt, promotedAt) + Int(lease.ttl) * 1_000_000 + electionTimeout
             if now > end + 1_000_000 { Report.fail("lease \(id) is still there \(now - end) us after its end") }

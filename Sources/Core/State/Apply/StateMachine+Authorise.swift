@@ -40,12 +40,7 @@ extension StateMachine {
         _ lease: LeaseID, _ access: AuthStore.Access, _ identity: Identity
     ) throws(GRPCStatus) {
         guard auth.isEnabled, let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
-        // Users who may access everything, above all root, are not checked for a hundred thousand keys.
-        if auth.allowsEverything(identity, access) { return }
-        for (key, _) in keys.entries {
-            kv.breather.step()
-            try auth.check(identity, access, key: key)
-        }
+        if let allowed = try auth.restriction(identity, access), !keys.areAll(in: allowed) { throw EtcdError.permissionDenied }
     }
 
     /// Keeping a lease alive needs a valid user who may write its keys.
@@ -61,13 +56,6 @@ extension StateMachine {
     package func authoriseTimeToLive(_ lease: LeaseID, withKeys: Bool, _ identity: Identity) throws(GRPCStatus) {
         try auth.checkUser(identity)
         if withKeys { try authoriseLeaseKeys(lease, .read, identity) }
-    }
-
-    /// Listing leases reveals that they exist, so the caller must be allowed to read the keys of all of them.
-    package func authoriseLeases(_ identity: Identity) throws(GRPCStatus) {
-        try auth.checkUser(identity)
-        guard auth.isEnabled else { return }
-        for lease in lessor.all() { try authoriseLeaseKeys(lease, .read, identity) }
     }
 
     /// Checks all compares of a transaction, and all operations of both branches. `atApply`: check an entry by the rules of the

@@ -26,19 +26,20 @@ extension StateMachine {
         let lease = LeaseID(request.id)
         try authoriseLeaseKeys(lease, .write, identity)
         guard lessor.contains(lease) else { throw EtcdError.leaseNotFound }
-        // Sorting is inside the transaction, where a long entry can rest.
         kv.beginWrite()
-        var keys = Lessor.sorted(lessor.keys(of: lease) ?? KeySet(), kv.breather)
-        kv.makeRoom(forDeleting: keys.count)
-        let none: Bytes = []
-        for key in keys { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
-        // Half a million keys take milliseconds to let go of.
-        while keys.popLast() != nil { kv.breather.step() }
+        deleteKeys(of: lease)
         attachLeases()
         kv.endWrite()
         lessor.remove(lease, into: &kv.batch)
         answer(isAwaited, &output)
         return .leaseRevoked(lease)
+    }
+
+    private func deleteKeys(of lease: LeaseID) {
+        guard let keys = lessor.keys(of: lease) else { return }
+        kv.makeRoom(forDeleting: keys.count)
+        let none: Bytes = []
+        for key in keys.all { _ = kv.deleteRange(key.rawSpan, none.rawSpan) }
     }
 
     func applyLeaseCheckpoint(_ request: LeaseCheckpointRequest, _ isAwaited: Bool, _ output: inout Bytes) {

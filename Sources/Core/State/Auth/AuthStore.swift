@@ -108,21 +108,21 @@ package final class AuthStore {
     package func check(
         _ identity: Identity, _ access: Access, key: RawSpan, rangeEnd: RawSpan
     ) throws(GRPCStatus) {
-        guard isEnabled else { return }
-        let user = try validUser(identity)
-        guard !user.isRoot else { return }
-        if user.permissions == nil { user.permissions = mergedPermissions(of: user) }
-        guard let permissions = user.permissions else { unreachable("just set") }
-        let allowed =
-            switch access {
-            case .read: permissions.read.contains(key: key, rangeEnd: rangeEnd)
-            case .write: permissions.write.contains(key: key, rangeEnd: rangeEnd)
-            }
-        guard allowed else { throw EtcdError.permissionDenied }
+        guard let allowed = try restriction(identity, access) else { return }
+        guard allowed.contains(key: key, rangeEnd: rangeEnd) else { throw EtcdError.permissionDenied }
     }
 
     package func check(_ identity: Identity, _ access: Access, key: Bytes, rangeEnd: Bytes = []) throws(GRPCStatus) {
         try check(identity, access, key: key.rawSpan, rangeEnd: rangeEnd.rawSpan)
+    }
+
+    /// The only keys that `identity` may access; nil for root, and while authentication is off.
+    @inline(__always)
+    package func restriction(_ identity: Identity, _ access: Access) throws(GRPCStatus) -> KeyIntervalSet? {
+        guard isEnabled else { return nil }
+        let user = try validUser(identity)
+        guard !user.isRoot else { return nil }
+        return access == .read ? permissions(of: user).read : permissions(of: user).write
     }
 
     /// The keys that `check` lets somebody read while authentication is on; nil when it does not know them as a user.
@@ -130,8 +130,7 @@ package final class AuthStore {
         // Who needs the reason asks `check`.
         guard let user = try? validUser(identity) else { return nil }
         if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
-        if user.permissions == nil { user.permissions = mergedPermissions(of: user) }
-        return user.permissions?.read
+        return permissions(of: user).read
     }
 
     package func allowsEverything(_ identity: Identity, _ access: Access) -> Bool {
@@ -175,7 +174,8 @@ package final class AuthStore {
         return user
     }
 
-    private func mergedPermissions(of user: UserRecord) -> (read: KeyIntervalSet, write: KeyIntervalSet) {
+    private func permissions(of user: UserRecord) -> (read: KeyIntervalSet, write: KeyIntervalSet) {
+        if let known = user.permissions { return known }
         var read: [KeyInterval] = []
         var write: [KeyInterval] = []
         for role in user.roles {
@@ -185,7 +185,9 @@ package final class AuthStore {
                 if permission.permType != .read { write.append(interval) }
             }
         }
-        return (KeyIntervalSet(read), KeyIntervalSet(write))
+        let merged = (read: KeyIntervalSet(read), write: KeyIntervalSet(write))
+        user.permissions = merged
+        return merged
     }
 
     // MARK: authenticating

@@ -65,20 +65,22 @@ package struct KeyIntervalSet: Sendable {
 
     /// Whether the set contains the whole range of a request. Does not allocate memory.
     package func contains(key: RawSpan, rangeEnd: RawSpan) -> Bool {
-        var low = 0
-        var high = intervals.count
-        while low < high {
-            let middle = (low + high) / 2
-            let start = intervals[middle].start
-            if start.rawSpan.compare(key) <= 0 { low = middle + 1 } else { high = middle }
-        }
-        guard low > 0 else { return false }
-        // Only this interval can contain `key`.
-        guard let end = intervals[low - 1].end else { return true }
+        guard let interval = interval(around: key) else { return false }
+        guard let end = interval.end else { return true }
         let isFromKey = rangeEnd.byteCount == 1 && rangeEnd[byte: 0] == 0
         if isFromKey { return false }
         let isOneKey = rangeEnd.byteCount == 0 || rangeEnd.compare(key) <= 0
-        // The next possible key after a single key is key + "\0", which is <= end exactly when key < end.
-        return isOneKey ? key.compare(end.rawSpan) < 0 : rangeEnd.compare(end.rawSpan) <= 0
+        return isOneKey || rangeEnd.compare(end.rawSpan) <= 0
+    }
+
+    /// The one that contains this key.
+    func interval(around key: RawSpan) -> KeyInterval? {
+        let before = intervals.prefixCount { interval in
+            let start = interval.start
+            return start.rawSpan.compare(key) <= 0
+        }
+        guard before > 0 else { return nil }
+        if let end = intervals[before - 1].end, key.compare(end.rawSpan) >= 0 { return nil }
+        return intervals[before - 1]
     }
 }

@@ -62,7 +62,7 @@ package struct Lessor {
     /// After a promotion at most this many leases may end within any second.
     package static let expirationsPerSecondMax = 750
 
-    struct Record {
+    struct Record: Sendable {
         var id: Int64
         var ttl: Int64
         /// The remaining seconds at the last checkpoint; 0 for the full time to live.
@@ -74,7 +74,7 @@ package struct Lessor {
         var isLive: Bool
         /// Whether the lease has its single entry in `checkpointTimes`.
         var isCheckpointScheduled = false
-        var keys = KeySet()
+        var keys = SortedKeys()
     }
 
     /// The numbers since the start, for metrics.
@@ -99,11 +99,11 @@ package struct Lessor {
     package let settings: Settings
     package private(set) var isLeader = false
 
-    private var slots: [Int64: UInt32] = [:]
-    private var records: [Record] = []
-    private var free: [UInt32] = []
+    private var slots = GrowingTable<Int64, UInt32>()
+    private var records = PagedList<Record>()
+    private var free = PagedList<UInt32>()
     /// The lease of each key that has one. The records contain the same keys.
-    private var leaseOfKey = KeyTable<Int64>()
+    private var leaseOfKey = GrowingTable<Bytes, Int64>()
     /// On the leader, one valid entry for each lease, which is not later than its end or the next attempt to revoke it.
     private var deadlines = ExpiryQueue()
     private var checkpointTimes = ExpiryQueue()
@@ -130,9 +130,9 @@ package struct Lessor {
         return effective
     }
 
-    /// Removes the lease. The caller must first delete `sortedKeys(of:)` in the same transaction.
+    /// Removes the lease. The caller must first delete `keys(of:)` in the same transaction.
     package mutating func remove(_ id: LeaseID, into batch: inout StoreBatch) {
-        guard let slot = slots.removeValue(forKey: id.rawValue) else { return }
+        guard let slot = slots.remove(id.rawValue) else { return }
         counts.revoked += 1
         let i = Int(slot)
         invariant(records[i].keys.isEmpty, "lease \(id) still has \(records[i].keys.count) keys")
@@ -142,26 +142,8 @@ package struct Lessor {
         batch.delete(.lease, Lessor.storeKey(id))
     }
 
-    /// The keys that are deleted together with the lease, in byte order. The order decides their sub-revisions.
-    package func sortedKeys(of id: LeaseID) -> [Bytes]? { keys(of: id).map { Lessor.sorted($0) } }
-
-    /// This does not use the lessor, so others may while it rests, and any thread may do it.
-    package static func sorted(_ keys: KeySet, _ breather: Breather = Breather()) -> [Bytes] {
-        var list: [Bytes] = []
-        list.reserveCapacity(keys.count)
-        for (key, _) in keys.entries {
-            breather.step()
-            list.append(key)
-        }
-        list.sort {
-            breather.step()
-            return precedes($0, $1)
-        }
-        return list
-    }
-
-    /// The keys that are deleted together with the lease, in any order and without a copy.
-    package func keys(of id: LeaseID) -> KeySet? {
+    /// The keys that are deleted together with the lease. Their order decides their sub-revisions.
+    package func keys(of id: LeaseID) -> SortedKeys? {
         slots[id.rawValue].map { records[Int($0)].keys }
     }
 
@@ -173,7 +155,7 @@ package struct Lessor {
         let previous = id == .none ? leaseOfKey.remove(owned) : leaseOfKey.set(owned, id.rawValue)
         guard previous != id.rawValue else { return }
         if let previous, let slot = slots[previous] { records[Int(slot)].keys.remove(owned) }
-        if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.set(owned, ()) }
+        if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.insert(owned) }
     }
 
     /// All keys that have a lease, in byte order.
@@ -211,14 +193,7 @@ package struct Lessor {
         return (record.ttl, max(0, record.deadline - now) / .second)
     }
 
-    /// All leases, sorted by remaining time on the leader, and by id on other members.
-    package func all() -> [LeaseID] { listing()() }
-
-    /// The same in two steps. The second is most of the work, and any thread may take it.
-    package func listing() -> @Sendable () -> [LeaseID] {
-        let live = records.indices.compactMap { records[$0].isLive ? (isLeader ? records[$0].deadline : 0, records[$0].id) : nil }
-        return { live.sorted { $0 < $1 }.map { LeaseID($0.1) } }
-    }
+    package var listing: LeaseListing { LeaseListing(records: records) }
 
     // MARK: the leader's clock
 
@@ -359,7 +334,7 @@ package struct Lessor {
                 Record(
                     id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: 0, isLive: true))
         }
-        slots[id] = slot
+        slots.set(id, slot)
         return slot
     }
 

@@ -1,28 +1,24 @@
-// A dictionary of keys that grows a little at a time. An ordinary one moves all its entries when it is full: with half a million keys that
-// is a third of a second, for which one unlucky put would hold the member. This one consists of small dictionaries, and splits one of them
+// A dictionary that grows a little at a time. An ordinary one moves all its entries when it is full: with half a million keys that is a
+// third of a second, for which one unlucky request would hold the member. This one consists of small dictionaries, and splits one of them
 // for every few hundred keys that are added (linear hashing).
 //
 //     parts 0 1 2       a key is in part hash % 4, or hash % 2 while there is no such part yet; part 3 will be split off part 1
 
-import Foundations
-
-package struct KeyTable<Value: Sendable>: Sendable {
+struct GrowingTable<Key: Hashable, Value> {
     static var keysInPart: Int { 256 }
 
-    private(set) var parts: [[Bytes: Value]] = []
-    package private(set) var count = 0
+    private(set) var parts: [[Key: Value]] = []
+    private(set) var count = 0
 
-    package init() {}
-
-    package var isEmpty: Bool { count == 0 }
+    var isEmpty: Bool { count == 0 }
     /// In any order.
-    package var entries: some Sequence<(key: Bytes, value: Value)> { parts.lazy.joined() }
+    var entries: some Sequence<(key: Key, value: Value)> { parts.lazy.joined() }
 
-    subscript(key: Bytes) -> Value? { isEmpty ? nil : parts[place(of: key)][key] }
+    subscript(key: Key) -> Value? { isEmpty ? nil : parts[place(of: key)][key] }
 
     /// Returns the former value.
     @discardableResult
-    mutating func set(_ key: Bytes, _ value: Value) -> Value? {
+    mutating func set(_ key: Key, _ value: Value) -> Value? {
         if count >= parts.count * Self.keysInPart { addPart() }
         let former = parts[place(of: key)].updateValue(value, forKey: key)
         if former == nil { count += 1 }
@@ -30,7 +26,7 @@ package struct KeyTable<Value: Sendable>: Sendable {
     }
 
     @discardableResult
-    mutating func remove(_ key: Bytes) -> Value? {
+    mutating func remove(_ key: Key) -> Value? {
         guard !isEmpty, let former = parts[place(of: key)].removeValue(forKey: key) else { return nil }
         count -= 1
         if isEmpty && parts.count > 1 { parts = [] }
@@ -40,7 +36,7 @@ package struct KeyTable<Value: Sendable>: Sendable {
     /// The least power of two that is no less than the number of parts.
     private var span: Int { 1 << (Int.bitWidth - (parts.count - 1).leadingZeroBitCount) }
 
-    private func place(of key: Bytes) -> Int {
+    private func place(of key: Key) -> Int {
         if parts.count == 1 { return 0 }
         let place = key.hashValue & (span - 1)
         return place < parts.count ? place : place - span / 2
@@ -55,5 +51,3 @@ package struct KeyTable<Value: Sendable>: Sendable {
         for (key, value) in entries { parts[place(of: key)][key] = value }
     }
 }
-
-package typealias KeySet = KeyTable<Void>

@@ -3,10 +3,10 @@ import Testing
 
 @testable import State
 
-@Suite struct KeyTableTests {
+@Suite struct GrowingTableTests {
     @Test func `it has what a dictionary has, in parts that stay small`() {
         var random = SeededRandom(seed: 1)
-        var (table, model) = (KeyTable<Int>(), [Bytes: Int]())
+        var (table, model) = (GrowingTable<Bytes, Int>(), [Bytes: Int]())
         for step in 0..<12_000 {
             let key = Bytes("\(Int.random(in: 0..<8_000, using: &random))".utf8)
             #expect(table[key] == model[key])
@@ -17,7 +17,7 @@ import Testing
             }
         }
         #expect(table.count == model.count && Dictionary(uniqueKeysWithValues: table.entries.map { ($0.key, $0.value) }) == model)
-        #expect(table.parts.count > 16 && table.parts.allSatisfy { $0.count < 3 * KeyTable<Int>.keysInPart })
+        #expect(table.parts.count > 16 && table.parts.allSatisfy { $0.count < 3 * GrowingTable<Bytes, Int>.keysInPart })
         for key in model.keys { table.remove(key) }
         #expect(table.isEmpty && table.parts.isEmpty && table[[1]] == nil)
     }
