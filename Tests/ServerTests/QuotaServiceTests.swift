@@ -65,6 +65,16 @@ import Wire
 
         #expect(ask([put("covey.io/quotas//a/", Bytes("9000".utf8))]) == [nil])
         #expect(ask([put("/a/10", kilobyte)]) == [nil])
+
+        // A deletion of very many keys is counted while it is applied in slices, and may take a rule with it.
+        let used = member.quotas.quotas[0].used
+        for (end, rulesLeft) in [("/a0", 1), ("d", 0)] {
+            #expect(ask([put("covey.io/quotas//a/", Bytes("900000".utf8))]) == [nil])
+            #expect(ask((0..<LongEntry.keysMin).map { put("/a/x\($0)", []) }).allSatisfy { $0 == nil })
+            let many = DeleteRangeRequest(key: Bytes("/a/x".utf8), rangeEnd: Bytes(end.utf8))
+            #expect(member.quotas.quotas[0].used > used && ask([(delete.0, many.encoded())]) == [nil])
+            #expect(member.quotas.quotas.map(\.used) == Array(repeating: used, count: rulesLeft))
+        }
         member.stop()
     }
 }

@@ -21,6 +21,7 @@ extension KeyValueStore {
     @discardableResult
     package func endWrite() -> Bool {
         invariant(isWriting, "a transaction that is closed was opened")
+        if let beforeEndOfWrite, !changes.isEmpty { beforeEndOfWrite() }
         isWriting = false
         if operations.sum > operationsBefore + 1 { operations.transactions += 1 }
         if changes.isEmpty { return false }

@@ -90,6 +90,8 @@ package final class KeyValueStore {
     package internal(set) var isWriting = false
     /// The owner answers others while a long write transaction rests. They see the store as it was before (see `newest`).
     package var isConcealed = false
+    /// Called when a transaction has made its changes and can still rest, for whoever has to go through all of them.
+    package var beforeEndOfWrite: (() -> Void)?
 
     /// Whether compactions remember the hash at their revision, so that members can compare it. Each time this reads everything
     /// below the compacted revision.

@@ -54,19 +54,21 @@ package final class PrefixQuotas {
         return Int(String(decoding: Bytes(value), as: UTF8.self)).flatMap { $0 >= 0 ? $0 : nil }
     }
 
-    /// Call this after each transaction that has changed something. Returns true when the rules have changed.
+    /// Call this at the end of each transaction that has changed something. Returns true when the rules have changed.
     @discardableResult
     package func update(_ kv: KeyValueStore) -> Bool {
-        for change in kv.changes where kv.hasOwnChanges {
+        let hasOtherRules = kv.hasOwnChanges && changesRule(kv)
+        if hasOtherRules { reload(kv) } else if !quotas.isEmpty { count(kv) }
+        return hasOtherRules
+    }
+
+    private func changesRule(_ kv: KeyValueStore) -> Bool {
+        kv.changes.contains { change in
+            kv.breather.step()
             var isRule = false
             kv.withChange(change) { key, _ in isRule = Self.isRule(key) }
-            if isRule {
-                reload(kv)
-                return true
-            }
+            return isRule
         }
-        if !quotas.isEmpty { count(kv) }
-        return false
     }
 
     /// To count what is left costs less than to look up so many.

@@ -217,7 +217,7 @@ extension Member {
             noteSlowRequest(waiter, data, answer: output.count)
         }
         if applied.hasChanges {
-            if quotas.update(state.kv) { quotasChanged() }
+            if !isLong, quotas.update(state.kv) { quotasChanged() }
             if let watches { hub.notify(state.kv, watches) }
         }
         perform(applied.effect, entry)

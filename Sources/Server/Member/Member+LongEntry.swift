@@ -27,6 +27,7 @@ final class LongEntry {
     fileprivate var work: AlternatingWork!
     fileprivate var result = Applied()
     fileprivate var output: Bytes = []
+    fileprivate var hasOtherQuotas = false
     fileprivate var sliceEnd: UInt64 = 0
     /// Allocated anew after each slice. The C library joins small blocks that were freed when the member's thread next asks for a large
     /// one, and for the keys of a large lease all at once that took 30 ms.
@@ -48,6 +49,7 @@ extension Member {
         long.work = AlternatingWork(name: "long-entry") { [unowned long] in
             long.result = core.apply(entry, data, isAwaited: long.waiter != nil, output: &long.output)
         }
+        state.kv.beforeEndOfWrite = { [unowned self, unowned long] in long.hasOtherQuotas = quotas.update(state.kv) }
         longEntry = long
         return true
     }
@@ -71,7 +73,8 @@ extension Member {
                 long.largeBlock = Bytes(repeating: 0, count: 4 << 10)
                 return
             }
-            longEntry = nil
+            (longEntry, state.kv.beforeEndOfWrite) = (nil, nil)
+            if long.hasOtherQuotas { quotasChanged() }
             output = long.output
             finish(long.entry, long.request, long.waiter, long.result, isLong: true)
         }

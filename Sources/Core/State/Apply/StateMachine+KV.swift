@@ -170,9 +170,11 @@ extension StateMachine {
 
     /// Updates the leases of the keys that the present transaction has changed.
     func attachLeases() {
-        for change in kv.changes where change.lease != 0 || lessor.hasKeys {
-            kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }
+        for change in kv.changes {
+            // Also for those that need nothing: to pass half a million takes ten milliseconds.
             kv.breather.step()
+            guard change.lease != 0 || lessor.hasKeys else { continue }
+            kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }
         }
     }
 }
