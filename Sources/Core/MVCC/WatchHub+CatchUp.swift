@@ -115,7 +115,8 @@ extension WatchHub {
             guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
             if revision.main != main {
                 // A few large pairs, up to some four megabytes, are one message as they are from etcd. To copy them is quick.
-                let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight
+                // Many small ones are dearer; a thousand of the smallest still fit.
+                let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
                 if main != 0 && (left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax) {
                     slice.through = main
                     return false

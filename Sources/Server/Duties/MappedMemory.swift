@@ -15,12 +15,13 @@ final class MappedMemory {
     /// Created when the member begins to serve.
     init(_ member: Member) {
         self.member = member
-        letGoOfProgram()
+        Self.letGoOfProgram()
         // By the first regular look, peers and clients have connected.
-        schedule { [weak self] in self?.letGoOfProgram() }
+        schedule { [unowned member] in member.transfers.run(member.loop, Self.letGoOfProgram) {} }
     }
 
-    private func letGoOfProgram() { MappedPages.letGo(of: "/proc/self/exe", .code) }
+    /// This takes some milliseconds.
+    @Sendable private static func letGoOfProgram() { MappedPages.letGo(of: "/proc/self/exe", .code) }
 
     private func schedule(_ once: @escaping () -> Void = {}) {
         member.loop.schedule(after: Self.interval) { [weak self] in

@@ -74,7 +74,7 @@ extension Member {
     /// Drops the copies in memory of what the store has.
     private func forgetStored(_ number: UInt64) {
         // The store's thread has them as well. Whoever comes last gives the memory back, which should not be this one.
-        if let memory = state.batchCommitted(number) { transfers.run(loop, { _ = memory }) {} }
+        if let memory = state.batchCommitted(number) { store.free(memory) }
     }
 
     // MARK: Giving space back
@@ -184,7 +184,11 @@ extension Member {
         // Deletions become durable with their batch. Too many batches in the queue would delay puts.
         if core.batches.count > 4 || state.kv.isCompactionHeld { return }
         let began = Linux.Clock.monotonic()
-        let isFinished = state.kv.compactionStep(budget: 2_000)
+        let end = sliceEnd(least: 500_000)
+        var isFinished: Bool
+        repeat {
+            isFinished = state.kv.compactionStep(budget: 250)
+        } while !isFinished && !state.kv.isCompactionHeld && Linux.Clock.monotonic() < end
         noteCompaction(began, isFinished: isFinished)
         if !isFinished { loop.turnAgain() } else { finishCompactions() }
     }

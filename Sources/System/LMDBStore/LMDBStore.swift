@@ -97,6 +97,9 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Releases the pages of the file that were read into memory. Runs on the store's thread.
     package func letGoOfPages() { committer.queue.push(.letGoOfPages) }
 
+    /// Gives memory back to the system between two commits. One more thread at work might take the member's processor.
+    package func free(_ memory: consuming LargeMemory) { committer.queue.push(.free(SpentMemory(memory))) }
+
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
     package func observeCommits(_ observer: @escaping @Sendable (UInt64) -> Void) {
         committer.commitObserver.withLock { $0 = observer }
@@ -193,7 +196,15 @@ private enum Task: Sendable {
     case batch(StoreBatch)
     case giveBack(GiveBack)
     case letGoOfPages
+    case free(SpentMemory)
     case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
+}
+
+/// A box that the store's thread empties, so that it does not matter which thread holds the task longer.
+private final class SpentMemory: Sendable {
+    let memory: Mutex<LargeMemory?>
+
+    init(_ memory: consuming LargeMemory) { self.memory = Mutex(memory) }
 }
 
 /// The store's thread.
@@ -249,6 +260,7 @@ private final class Committer: Sendable {
                     giveBack(job)
                 // Only this thread moves the map, so its address cannot change now.
                 case .letGoOfPages: MappedPages.letGo(of: environment.path + "/" + Environment.dataFile, .data)
+                case .free(let spent): spent.memory.withLock { $0 = nil }
                 case .index(let file, let done):
                     commitAll(batches)
                     batches = []
