@@ -55,7 +55,7 @@ final class LongReads {
     private var isDue = false
     private var isLooking = false
     /// They read pairs that were found. Made for the first large answer.
-    private lazy var readers = (0..<min(LongReads.readersMax, LoopCount.processors)).map { _ in Worker(name: "ranges") }
+    private lazy var readers = (0..<min(LongReads.readersMax, LoopCount.processors)).map { _ in Worker(name: "ranges", givesWay: true) }
     /// How many pieces each of them has to read.
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
     /// What was answered at once in one turn.

@@ -8,11 +8,17 @@ final class Worker {
     private let thread: BackgroundThread
 
     /// `isModest`: the work can wait while others need the processor.
-    init(name: String, isModest: Bool = false) {
+    /// `givesWay`: it has many short tasks in a row. The system would let it do them for milliseconds, while the log's thread waits.
+    init(name: String, isModest: Bool = false, givesWay: Bool = false) {
         let queue = queue
         thread = BackgroundThread(name: name) {
             if isModest { BackgroundThread.yieldToOthers() }
-            while let tasks = queue.takeAll() { for task in tasks { task() } }
+            while let tasks = queue.takeAll() {
+                for task in tasks {
+                    if givesWay { BackgroundThread.giveWay() }
+                    task()
+                }
+            }
         }
     }
 

@@ -27,6 +27,9 @@ package final class BackgroundThread: Sendable {
         _ = setpriority(__priority_which_t(PRIO_PROCESS.rawValue), 0, 10)
     }
 
+    /// Lets a thread that waits for this processor go first, once. The server's unit allows this, but no change of priority.
+    package static func giveWay() { sched_yield() }
+
     fileprivate final class Start {
         let name: String
         let body: @Sendable () -> Void
