@@ -5,9 +5,8 @@ import Testing
 @Suite struct TurnTimesTests {
     @Test func `turns are counted by the bound that they did not exceed`() {
         var turns = TurnTimes()
-        for took: UInt64 in [0, 1_000_000, 1_000_001, 2_000_000, 4_000_001, 60_000_000_000] { _ = turns.end(took) }
-        #expect(turns.counts == [2, 2, 0, 1] + [UInt64](repeating: 0, count: 11) + [1])
-        #expect(TurnTimes.bounds.count == turns.counts.count - 1)
+        for took: UInt64 in [0, 1_000_000, 1_000_001, 2_000_000, 10_000_000, 10_000_001, 60_000_000_000] { _ = turns.end(took) }
+        #expect(turns.counts == [2, 2, 0, 1, 1] + [UInt64](repeating: 0, count: 8) + [1])
         #expect(turns.longest == 60_000_000_000)
     }
 

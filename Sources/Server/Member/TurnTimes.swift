@@ -2,22 +2,21 @@
 // turn, without an atomic or a lock. Only work that takes milliseconds is also recorded by name.
 
 import Foundations
+import Telemetry
 
 struct TurnTimes {
     /// Shorter parts are not worth reporting.
     static let partLeast: UInt64 = 2_000_000
     private static let partsMax = 8
 
-    /// The number of turns in each bucket. The upper bounds are powers of two in milliseconds: 1, 2, 4 and so on. The last bucket
-    /// has no bound.
-    private(set) var counts = [UInt64](repeating: 0, count: 16)
+    private static let bounds = OwnFamilies.turnBounds.map { UInt64(($0 * 1e9).rounded()) }
+
+    /// The number of turns in each bucket of the metric. The last one has no bound.
+    private(set) var counts = [UInt64](repeating: 0, count: bounds.count + 1)
     private(set) var sum: UInt64 = 0
     private(set) var longest: UInt64 = 0
     /// The parts of the present turn.
     private var parts: [(what: String, took: UInt64)] = []
-
-    /// The upper bounds in seconds.
-    static var bounds: [Double] { (0..<15).map { 0.001 * Double(1 << $0) } }
 
     @inline(__always)
     mutating func note(_ what: @autoclosure () -> String, _ took: UInt64) {
@@ -31,8 +30,7 @@ struct TurnTimes {
 
     /// Returns what took long in the turn, longest first.
     mutating func end(_ took: UInt64) -> [(what: String, took: UInt64)] {
-        let bucket = took <= 1_000_000 ? 0 : 64 - ((took - 1) / 1_000_000).leadingZeroBitCount
-        counts[min(bucket, counts.count - 1)] += 1
+        counts[took <= 1_000_000 ? 0 : Self.bounds.prefixCount { $0 < took }] += 1
         sum &+= took
         longest = max(longest, took)
         if parts.isEmpty { return [] }

@@ -18,10 +18,13 @@ package struct OwnFamilies: Sendable {
     package let clientCertificates: Labelled<Gauge>
     package let clientCertificatesConnected: Labelled<Gauge>
 
+    /// Ten milliseconds are among them, from which on a turn is logged.
+    package static let turnBounds = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]
+
     init(_ registry: MetricsRegistry) {
         turnDurationSeconds = registry.histogram(
             "covey_turn_duration_seconds", "How long the member's thread was busy before it looked at connections again",
-            Histogram.exponential(0.001, 2, 15))
+            Self.turnBounds)
         loopConnections = registry.gauge("covey_loop_connections", "Connections of clients that are on further loops")
         loopReadsTotal = registry.counter("covey_loop_reads_total", "Ranges that further loops answered without the member's thread")
         refusedWritesTotal = registry.counters(
