@@ -24,15 +24,6 @@ import Testing
         #expect(policy.inBackground)
     }
 
-    @Test func `nobody waits for a disk of which nothing recent is known`() {
-        var policy = SyncPolicy()
-        #expect(policy.allowsInline(idle: quick, underWay: nil) && !policy.allowsInline(idle: 1_000_000_000, underWay: nil))
-        // A burst after a pause: the first sync is still on its way.
-        #expect(policy.allowsInline(idle: 1_000_000_000, underWay: quick / 4) && !policy.allowsInline(idle: 0, underWay: 2_000_000))
-        policy.note(25_000_000)
-        #expect(!policy.allowsInline(idle: quick, underWay: nil))
-    }
-
     @Test func `one that stands out is enough, and the way back needs quick ones in a row`() {
         var policy = SyncPolicy()
         policy.note(25_000_000)

@@ -95,7 +95,7 @@ extension Member {
 
     private func sync(_ ticket: WriteTicket) {
         lastTicket = ticket
-        guard syncsInline else {
+        if syncPolicy.inBackground || hasLongReads {
             if !log.isSyncing { syncStarted = Linux.Clock.monotonic() }
             log.syncInBackground(ticket: ticket)
             return
@@ -110,13 +110,6 @@ extension Member {
         syncPolicy.note(took)
         judgeDisk(took)
         persisted(ticket)
-    }
-
-    private var syncsInline: Bool {
-        // In a breath this thread would not hear that the other one is done. Without a leader nothing is as urgent as a vote.
-        if isBreathing || metrics.leader == .none { return !syncPolicy.inBackground && !hasLongReads }
-        let now = Linux.Clock.monotonic()
-        return !hasLongReads && syncPolicy.allowsInline(idle: now &- lastSync.ended, underWay: log.isSyncing ? now &- syncStarted : nil)
     }
 
     private func persisted(_ ticket: WriteTicket) {
