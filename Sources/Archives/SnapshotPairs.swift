@@ -27,11 +27,4 @@ package enum SnapshotPairs {
             try? KeyValue(decoding: pair.value)
         }
     }
-
-    /// The first key after all that begin with `prefix`; nil when there is none.
-    package static func end(ofPrefix prefix: [UInt8]) -> [UInt8]? {
-        var end = prefix
-        while let last = end.popLast() { if last < 255 { return end + [last + 1] } }
-        return nil
-    }
 }

@@ -153,7 +153,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
             ([0x61], [0x62]), ([0x61, 0xff], [0x62]), ([0xff, 0xff], [0]), ([], [0]),
         ] as [(Bytes, Bytes)])
     func `of a prefix end where the next prefix begins`(prefix: Bytes, end: Bytes) {
-        #expect(KeyRange.prefixEnd(of: prefix) == end)
+        #expect(rangeEnd(ofPrefix: prefix) == end)
     }
 
     @Test(

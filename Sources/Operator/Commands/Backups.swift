@@ -167,7 +167,7 @@ private struct BackupDesk {
             end = start + [0]
         } else if let prefix = given("prefix") {
             start = Array(prefix.utf8)
-            end = SnapshotPairs.end(ofPrefix: start)
+            end = keyAfter(prefix: start)
         }
         let pairs = try SnapshotPairs.read(try DatabaseFile(path), from: start, to: end)
         if command.values.asJSON {

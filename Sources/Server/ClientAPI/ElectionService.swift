@@ -90,7 +90,7 @@ extension ClientAPI {
         let prefix = name + Bytes("/".utf8)
         var range = RangeRequest()
         range.key = prefix
-        range.rangeEnd = ClientAPI.prefixEnd(prefix)
+        range.rangeEnd = rangeEnd(ofPrefix: prefix)
         range.sortOrder = .ascend
         range.sortTarget = .create
         range.limit = 1
@@ -228,7 +228,7 @@ final class ObserveStream: ServiceStream {
         watch?.close()
         var create = WatchCreateRequest()
         create.key = leaderKey ?? prefix
-        create.rangeEnd = leaderKey == nil ? ClientAPI.prefixEnd(prefix) : []
+        create.rangeEnd = leaderKey == nil ? rangeEnd(ofPrefix: prefix) : []
         create.startRevision = revision
         watch = LocalWatch(api, caller, create) { [weak self] response in self?.take(response) }
     }

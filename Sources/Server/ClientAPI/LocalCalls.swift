@@ -80,18 +80,6 @@ extension ClientAPI {
         prefix + Bytes("/".utf8)
             + Bytes((lease < 0 ? "-" + String(lease.magnitude, radix: 16) : String(lease, radix: 16)).utf8)
     }
-
-    /// The end of the range of keys under a prefix.
-    static func prefixEnd(_ prefix: Bytes) -> Bytes {
-        var end = prefix
-        while let last = end.popLast() {
-            if last < 0xff {
-                end.append(last + 1)
-                return end
-            }
-        }
-        return [0]
-    }
 }
 
 /// Waits until no key under a prefix is older than the caller's own. Elections and locks queue this way.
@@ -122,7 +110,7 @@ final class QueuePosition {
     private func look() {
         var range = RangeRequest()
         range.key = prefix
-        range.rangeEnd = ClientAPI.prefixEnd(prefix)
+        range.rangeEnd = rangeEnd(ofPrefix: prefix)
         range.sortOrder = .descend
         range.sortTarget = .create
         range.maxCreateRevision = revision - 1

@@ -13,7 +13,7 @@ extension ClientAPI {
             // Whoever may not read a prefix does not learn of it.
             let seen = member.quotas.quotas.filter { quota in
                 do throws(GRPCStatus) {
-                    try state.auth.check(identity, .read, key: quota.prefix, rangeEnd: ClientAPI.prefixEnd(quota.prefix))
+                    try state.auth.check(identity, .read, key: quota.prefix, rangeEnd: rangeEnd(ofPrefix: quota.prefix))
                 } catch { return false }
                 return true
             }

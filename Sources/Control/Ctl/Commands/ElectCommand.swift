@@ -64,7 +64,7 @@ enum ElectCommand {
     private static func follow(_ name: String, _ session: CtlSession) async throws(CtlFailure) {
         let prefix = ArgumentText.bytes(of: name + "/")
         let first = RangeRequest(
-            key: prefix, rangeEnd: KeyRange.prefixEnd(of: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
+            key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
         while true {
             let found = try await orFail { () async throws(ClientError) in try await session.client.kv.range(first) }
             var revision = found.header?.revision ?? 0
@@ -77,7 +77,7 @@ enum ElectCommand {
             let arrivals = WatchFeed(
                 session.client,
                 WatchCreateRequest(
-                    key: prefix, rangeEnd: KeyRange.prefixEnd(of: prefix), startRevision: revision + 1))
+                    key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), startRevision: revision + 1))
             waiting: while let answer = await arrivals.next() {
                 if answer.canceled || answer.compactRevision != 0 { break }
                 revision = answer.header?.revision ?? revision

@@ -190,7 +190,7 @@ struct SimpleText {
         lines.text(", ")
         lines.raw(permission.rangeEnd)
         lines.text(")")
-        if permission.rangeEnd == KeyRange.prefixEnd(of: permission.key) {
+        if permission.rangeEnd == rangeEnd(ofPrefix: permission.key) {
             lines.text(" (prefix ")
             lines.raw(permission.key)
             lines.text(")")

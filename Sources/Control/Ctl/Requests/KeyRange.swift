@@ -18,21 +18,8 @@ package struct KeyRange: Equatable, Sendable {
 
     /// An empty prefix means every key.
     package static func prefix(_ prefix: Bytes) -> KeyRange {
-        prefix.isEmpty ? KeyRange(key: [0], end: openEnd) : KeyRange(key: prefix, end: prefixEnd(of: prefix))
+        prefix.isEmpty ? KeyRange(key: [0], end: openEnd) : KeyRange(key: prefix, end: rangeEnd(ofPrefix: prefix))
     }
 
     package static func from(_ key: Bytes) -> KeyRange { KeyRange(key: key.isEmpty ? [0] : key, end: openEnd) }
-
-    /// The first key after all that begin with `prefix`; open when there is none.
-    package static func prefixEnd(of prefix: Bytes) -> Bytes {
-        var end = prefix
-        while let last = end.last {
-            if last < 0xff {
-                end[end.count - 1] = last + 1
-                return end
-            }
-            end.removeLast()
-        }
-        return openEnd
-    }
 }

@@ -48,7 +48,7 @@ struct WaitingLine: Sendable {
     /// Creates our key unless it exists, and asks who is first.
     private func enter(_ value: Bytes) async throws(ClientError) -> (revision: Int64, owner: Int64, ResponseHeader) {
         let first = RangeRequest(
-            key: prefix, rangeEnd: KeyRange.prefixEnd(of: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
+            key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
         var transaction = TxnRequest()
         transaction.compare = [Compare(result: .equal, target: .create, key: key, targetUnion: .createRevision(0))]
         transaction.success = [
@@ -72,7 +72,7 @@ struct WaitingLine: Sendable {
     private func waitForThose(createdBefore revision: Int64) async throws(ClientError) {
         while true {
             let request = RangeRequest(
-                key: prefix, rangeEnd: KeyRange.prefixEnd(of: prefix), limit: 1, sortOrder: .descend, sortTarget: .create,
+                key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .descend, sortTarget: .create,
                 maxCreateRevision: revision - 1)
             let ahead = try await client.kv.range(request)
             guard let other = ahead.kvs.first else { return }
