@@ -129,6 +129,7 @@ def reads(measure, node, keys):
     both = [{"request_put": dict(key="YQ==")}, {"request_range": ALL_JSON}]
     measure("transaction in JSON", lambda: len(json.load(post(node, "kv/txn", success=both))["responses"][1]["response_range"]["kvs"]))
     measure("range through a WebSocket", lambda: len(through_socket(node, "kv/range", **ALL_JSON)["kvs"]))
+    measure("a new quota", lambda: keys * bool(node.put("covey.io/quotas/k/", str(10 ** 12))), is_quick=True)
     measure("hash", lambda: keys * (call("Maintenance/HashKV").hash != 0))
     measure("history for a watcher", lambda: Watcher(node, start_revision=1).count(keys))
     snapshot = iter([node.type("Maintenance/Snapshot")()])

@@ -1,4 +1,4 @@
-// Entries that delete very many keys. They are applied in slices, and nobody may notice more of that than the wait.
+// Entries that delete or count very many keys. They are applied in slices, and nobody may notice more of that than the wait.
 
 import CoveyClient
 import Foundations
@@ -17,7 +17,7 @@ import Wire
     private static let keys = LongEntry.keysMin + 3_000
 
     /// A member with many keys, and the call that deletes them all.
-    private func filled(_ loop: EventLoop, _ way: Way) throws -> LoopbackMember {
+    private func filled(_ loop: EventLoop, _ way: Way?) throws -> LoopbackMember {
         let one = try LoopbackMember(loop)
         var (grant, revoke) = (LeaseGrantRequest(), LeaseRevokeRequest())
         (grant.ttl, grant.id, revoke.id) = (1_000, 7, 7)
@@ -37,6 +37,7 @@ import Wire
             one.call(RPC.KV.txn, TxnRequest(success: [all, RequestOp(request: .requestDeleteRange(delete))]))
         case .txn: one.call(RPC.KV.txn, TxnRequest(success: [RequestOp(request: .requestDeleteRange(delete))]))
         case .lease: one.call(RPC.Lease.leaseRevoke, revoke)
+        case nil: break
         }
         return one
     }
@@ -73,6 +74,40 @@ import Wire
         #expect(seen == [Int64(Self.keys)] && revisions.count == 1 && answers.count == 1)
         #expect(count(member) == 0 && member.state.kv.currentRevision == revisions.first.map { $0 + 1 })
         #expect(!member.state.lessor.hasKeys)
+    }
+
+    /// A pass that never asks whether it should rest would make one turn long, and nothing else would show it.
+    @Test func `each pass over the keys of a lease can rest`() throws {
+        let loop = try EventLoop()
+        let one = try filled(loop, .lease)
+        let passes = RestingPasses(one.member)
+        one.run { loop.stop() }
+        #expect(passes.over(keys: Self.keys) >= 2, "one deletes them, one takes them from their lease")
+    }
+
+    @Test(arguments: [false, true])
+    func `keys below a new quota are counted while others go on`(inTransaction: Bool) throws {
+        let loop = try EventLoop()
+        let one = try filled(loop, nil)
+        let member = one.member
+        func rule(_ prefix: Bytes, _ limit: String) -> PutRequest { PutRequest(key: PrefixQuotas.home + prefix, value: Bytes(limit.utf8)) }
+        one.call(RPC.KV.put, rule([9], "100"))
+        if inTransaction {
+            one.call(RPC.KV.txn, TxnRequest(success: [RequestOp(request: .requestPut(rule([1], "1000")))]))
+        } else {
+            one.call(RPC.KV.put, rule([1], "1000"))
+        }
+        one.call(RPC.KV.put, PutRequest(key: [1, 255], value: [1]))
+        let passes = RestingPasses(member)
+        var meanwhile = Set<[Bytes]>()
+        loop.atEndOfTurn { if member.longEntry != nil { meanwhile.insert(member.quotas.quotas.map(\.prefix)) } }
+        one.run { loop.stop() }
+        #expect(passes.over(keys: Self.keys) == 1)
+        #expect(meanwhile == [[[9]]], "the former rule holds, and the new one not before it is counted")
+        #expect(one.statuses.map(\.code).suffix(2) == [.ok, .failedPrecondition])
+        let counted = PrefixQuotas()
+        counted.reload(member.state.kv)
+        #expect(member.quotas.quotas == counted.quotas)
     }
 
     @Test func `who watches is told of all deletions, and others go on meanwhile`() throws {

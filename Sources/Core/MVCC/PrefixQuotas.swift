@@ -33,19 +33,23 @@ package final class PrefixQuotas {
 
     // MARK: What is there
 
-    /// Reads the rules, and counts what is below each prefix: when there is a store, another store, or another rule.
-    package func reload(_ kv: KeyValueStore) {
-        let before = quotas
-        quotas = []
-        ignored = []
+    /// Reads the rules, and counts what is below each prefix: when there is a store, or another store.
+    package func reload(_ kv: KeyValueStore) { readRules(kv, counted: []) }
+
+    /// Counting may rest. Requests are judged by the former rules until it is done, and may be promised room meanwhile.
+    private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
+        var (rules, unfit) = ([Quota](), [Bytes]())
         kv.forEachPair(below: Self.home) { key, value in
             let prefix = Bytes(key.extracting(Self.home.count..<key.byteCount))
-            guard quotas.count < Self.countMax, let limit = Self.limit(value) else { return ignored.append(prefix) }
-            var quota = before.first { $0.prefix == prefix } ?? Quota(prefix: prefix, limit: limit)
-            quota.limit = limit
-            quotas.append(quota)
+            guard rules.count < Self.countMax, let limit = Self.limit(value) else { return unfit.append(prefix) }
+            rules.append(Quota(prefix: prefix, limit: limit))
         }
-        for place in quotas.indices { quotas[place].used = kv.bytesStored(below: quotas[place].prefix) }
+        for place in rules.indices {
+            let prefix = rules[place].prefix
+            rules[place].used = counted.first { $0.prefix == prefix }?.used ?? kv.bytesStored(below: prefix)
+        }
+        for place in rules.indices { rules[place].promised = quotas.first { $0.prefix == rules[place].prefix }?.promised ?? 0 }
+        (quotas, ignored) = (rules, unfit)
     }
 
     /// Decimal bytes, as `covey quota set` writes them.
@@ -57,9 +61,10 @@ package final class PrefixQuotas {
     /// Call this at the end of each transaction that has changed something. Returns true when the rules have changed.
     @discardableResult
     package func update(_ kv: KeyValueStore) -> Bool {
-        let hasOtherRules = kv.hasOwnChanges && changesRule(kv)
-        if hasOtherRules { reload(kv) } else if !quotas.isEmpty { count(kv) }
-        return hasOtherRules
+        if !quotas.isEmpty { count(kv) }
+        guard kv.hasOwnChanges, changesRule(kv) else { return false }
+        readRules(kv, counted: quotas)
+        return true
     }
 
     private func changesRule(_ kv: KeyValueStore) -> Bool {
@@ -93,6 +98,20 @@ package final class PrefixQuotas {
     }
 
     package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, home) }
+
+    /// Whether an encoded put may be that of a rule. It is asked of each one, and so looks only at a byte or two of the key, which clients
+    /// encode first. A rule that is encoded in another way holds as well, but is counted without a rest.
+    package static func mayBeRule(put: RawSpan) -> Bool {
+        put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
+    }
+
+    /// How many keys have to be counted when this put is applied.
+    package static func keysCounted(for put: RawSpan, _ kv: KeyValueStore) -> Int {
+        guard mayBeRule(put: put), let request = try? PutRequestView(decoding: put), isRule(request.key) else { return 0 }
+        let prefix = Bytes(request.key.extracting(home.count..<request.key.byteCount))
+        let end = rangeEnd(ofPrefix: prefix)
+        return kv.count(from: prefix.rawSpan, to: end.rawSpan)
+    }
 
     static func isBelow(_ key: RawSpan, _ prefix: Bytes) -> Bool {
         key.byteCount >= prefix.count && key.extracting(first: prefix.count).elementsEqual(prefix.rawSpan)

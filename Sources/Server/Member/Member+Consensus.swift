@@ -176,8 +176,8 @@ extension Member {
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
             if entry.kind == .normal {
-                let request = Member.request(in: entry.data ?? [])
-                let isLong = request.map { RequestKind.visitsRanges($0.kind) && beginLongEntry(entry, $0) } ?? false
+                let request = LoggedRequest(in: entry.data ?? [])
+                let isLong = request.map { $0.mayVisitMany && beginLongEntry(entry, $0) } ?? false
                 if !isLong { apply(entry, request) }
             } else {
                 applyMembership(entry)
@@ -194,7 +194,7 @@ extension Member {
         if isMembershipDirty { syncPeers() }
     }
 
-    private func apply(_ entry: Entry, _ request: (id: UInt64, kind: UInt32)?) {
+    private func apply(_ entry: Entry, _ request: LoggedRequest?) {
         output.removeAll(keepingCapacity: output.capacity <= 1 << 20)
         let waiter = request.flatMap { waiters.take($0.id) }
         let applied = core.apply(entry, entry.data ?? [], isAwaited: waiter != nil, output: &output)
@@ -202,7 +202,7 @@ extension Member {
     }
 
     /// Does what follows from an entry. Its answer is in `output`.
-    func finish(_ entry: Entry, _ request: (id: UInt64, kind: UInt32)?, _ waiter: Waiter?, _ applied: Applied, isLong: Bool = false) {
+    func finish(_ entry: Entry, _ request: LoggedRequest?, _ waiter: Waiter?, _ applied: Applied, isLong: Bool = false) {
         var waiter = waiter
         let data = entry.data ?? []
         if case .halt(let reason) = applied.effect {
@@ -227,11 +227,6 @@ extension Member {
             let took = applyTimes.applied(request?.kind ?? RequestKind.legacy, data, ok: !applied.hasFailed, asked: waiter?.started)
             if !isLong { turns.note("applying \(SlowRequest.text(data))", took) }
         }
-    }
-
-    private static func request(in data: Bytes) -> (id: UInt64, kind: UInt32)? {
-        guard !data.isEmpty, let view = try? InternalRaftRequestView(decoding: data.rawSpan) else { return nil }
-        return (view.requestID, view.kindField)
     }
 
     private func answer(_ waiter: Waiter, _ applied: Applied) {

@@ -1,5 +1,5 @@
-// Applying pauses when it has had its time, so that others are served: in the middle of an entry that deletes or compares very many
-// keys, while very many watchers are told of one, or between two of very many entries. A long entry is applied by a thread that takes
+// Applying pauses when it has had its time, so that others are served: in the middle of an entry that deletes, compares or counts very
+// many keys, while very many watchers are told of one, or between two of very many entries. A long entry is applied by a thread that takes
 // turns with the member's (`AlternatingWork`).
 //
 //     turn [ requests ][ slice of the entry ][ flush ]   turn [ requests ][ slice ][ flush ]   ...   turn [ ... ][ the rest, the answer ]
@@ -22,7 +22,7 @@ final class LongEntry {
     static let sliceNanoseconds: UInt64 = 800_000
 
     let entry: Entry
-    let request: (id: UInt64, kind: UInt32)
+    let request: LoggedRequest
     let waiter: Member.Waiter?
     fileprivate var work: AlternatingWork!
     fileprivate var result = Applied()
@@ -33,15 +33,15 @@ final class LongEntry {
     /// one, and for the keys of a large lease all at once that took 30 ms.
     fileprivate var largeBlock: Bytes = []
 
-    fileprivate init(_ entry: Entry, _ request: (id: UInt64, kind: UInt32), _ waiter: Member.Waiter?) {
+    fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: Member.Waiter?) {
         (self.entry, self.request, self.waiter) = (entry, request, waiter)
     }
 }
 
 extension Member {
     /// Prepares an entry if it is a long one.
-    func beginLongEntry(_ entry: Entry, _ request: (id: UInt64, kind: UInt32)) -> Bool {
-        guard let data = entry.data, state.keysVisited(by: data.rawSpan, kind: request.kind) >= LongEntry.keysMin else { return false }
+    func beginLongEntry(_ entry: Entry, _ request: LoggedRequest) -> Bool {
+        guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= LongEntry.keysMin else { return false }
         // Everything before it belongs to an earlier batch, so that the store can be said to have it.
         submitBatch(force: true)
         let long = LongEntry(entry, request, waiters.take(request.id))

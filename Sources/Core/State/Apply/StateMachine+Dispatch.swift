@@ -11,9 +11,6 @@ package enum RequestKind {
     /// Whether the request counts towards the quota.
     package static func takesRoom(_ kind: UInt32) -> Bool { kind == put || kind == txn || kind == leaseGrant }
 
-    /// Whether the request may change or list many keys.
-    package static func visitsRanges(_ kind: UInt32) -> Bool { kind == deleteRange || kind == txn || kind == leaseRevoke }
-
     package static let legacy: UInt32 = 2
     package static let range: UInt32 = 3
     package static let put: UInt32 = 4
