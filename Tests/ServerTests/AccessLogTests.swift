@@ -132,6 +132,20 @@ import Wire
         #expect(try bench.lines().last == #"LeaseRevoke [{"delete":"/a"},{"delete":"/b"}] 4 changed ok"#)
     }
 
+    @Test func `very many keys of a lease are noted while others go on`() throws {
+        let keys = 2 * LongEntry.keysMin
+        let bench = try Bench(AccessLog.Wanted(prefixes: [Bytes("/7".utf8)]))
+        bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
+        for first in stride(from: 0, to: keys, by: 100) {
+            let puts = (first..<first + 100).map { RequestOp(request: .requestPut(put($0 == 7 ? "/7" : "/k\($0)", lease: 7))) }
+            bench.call("/etcdserverpb.KV/Txn", TxnRequest(success: puts))
+        }
+        bench.call("/etcdserverpb.Lease/LeaseRevoke", LeaseRevokeRequest(id: 7))
+        let passes = RestingPasses(bench.member)
+        #expect(try bench.lines().last == #"LeaseRevoke [{"delete":"/7"}] 42 changed ok"#)
+        #expect(passes.over(keys: keys) >= 3, "the third is that of the log")
+    }
+
     /// The keys of a transaction as its line has them.
     private func text(_ message: RawSpan) -> String {
         var keys = AccessedKeys(AccessLog.Wanted())

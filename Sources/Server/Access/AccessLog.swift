@@ -91,10 +91,10 @@ package final class AccessLog {
         }
     }
 
-    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool = false, _ failure: GRPCStatus? = nil) {
+    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool = false, areChangesNoted: Bool = false, _ failure: GRPCStatus? = nil) {
         defer { notes.close(note) }
         guard let api else { return }
-        if hasChanges, !notes.hasKeys(note) { addChangedKeys(to: note, api.state.kv) }
+        if hasChanges, !areChangesNoted { addChangedKeys(to: note, api.state.kv) }
         guard notes.hasKeys(note) else { return }
         if !isFlushScheduled { scheduleFlush() }
         if turn != loop.now || wall == 0 {
@@ -117,8 +117,12 @@ package final class AccessLog {
     }
 
     /// Keys that go with their lease: which they are is known when they are gone.
-    private func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
-        for change in kv.changes { kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) } }
+    func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
+        if notes.hasKeys(note) { return }
+        for change in kv.changes {
+            kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }
+            kv.breather.step()
+        }
     }
 
     private func scheduleFlush() {

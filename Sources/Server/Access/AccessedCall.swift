@@ -2,11 +2,13 @@
 
 import Foundations
 import GRPC
+import MVCC
 
 final class AccessedCall: ToldCall {
     private unowned let log: AccessLog
     private let note: AccessNote
     private var hasChanges = false
+    private var areChangesNoted = false
 
     init(_ log: AccessLog, _ note: AccessNote, _ reply: Reply) {
         self.log = log
@@ -14,9 +16,14 @@ final class AccessedCall: ToldCall {
         super.init(reply)
     }
 
+    override func changedMany(in kv: KeyValueStore) {
+        log.addChangedKeys(to: note, kv)
+        areChangesNoted = true
+    }
+
     override func applied(hasChanges: Bool) { self.hasChanges = hasChanges }
 
     override func end(answerBytes: Int, _ failure: GRPCStatus?) {
-        log.end(note, answerBytes: answerBytes, hasChanges: hasChanges, failure)
+        log.end(note, answerBytes: answerBytes, hasChanges: hasChanges, areChangesNoted: areChangesNoted, failure)
     }
 }

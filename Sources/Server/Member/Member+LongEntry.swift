@@ -49,7 +49,10 @@ extension Member {
         long.work = AlternatingWork(name: "long-entry") { [unowned long] in
             long.result = core.apply(entry, data, isAwaited: long.waiter != nil, output: &long.output)
         }
-        state.kv.beforeEndOfWrite = { [unowned self, unowned long] in long.hasOtherQuotas = quotas.update(state.kv) }
+        state.kv.beforeEndOfWrite = { [unowned self, unowned long] in
+            long.hasOtherQuotas = quotas.update(state.kv)
+            if case .told(let call) = long.waiter?.reply { call.tellAll { $0.changedMany(in: self.state.kv) } }
+        }
         longEntry = long
         return true
     }

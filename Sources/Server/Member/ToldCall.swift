@@ -3,6 +3,7 @@
 
 import Foundations
 import GRPC
+import MVCC
 
 package class ToldCall {
     let reply: Reply
@@ -20,6 +21,9 @@ package class ToldCall {
 
     /// A read need not wait any longer, and is answered now.
     func reading() {}
+
+    /// A long entry has made its changes, and can still rest: this is the time to go through them. They are not applied yet.
+    func changedMany(in kv: KeyValueStore) {}
 
     /// A change is applied, and will be answered at once.
     func applied(hasChanges: Bool) {}
