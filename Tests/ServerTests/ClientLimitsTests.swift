@@ -25,21 +25,28 @@ import Wire
         #expect(throws: Never.self) { try limits.admitLargeRead("batch", underWay: 99) }
     }
 
-    @Test func `large reads are counted through the JSON gateway, too`() throws {
+    @Test func `large reads are counted through the JSON gateway, and for the keys of a lease`() throws {
         let loop = try EventLoop()
         let member = try LoopbackMember(loop, limits: try ClientLimitRules(["* reads=1"]))
         // More than sockets hold for somebody who does not read.
         for number in 0..<24 { member.call(RPC.KV.put, PutRequest(key: [7, UInt8(number)], value: Bytes(repeating: 7, count: 1 << 20))) }
+        member.call(RPC.Lease.leaseGrant, LeaseGrantRequest(ttl: 600, id: 7))
+        for group in 0...UInt8(ClientAPI.listedAtOnceMax / 100) {
+            let puts = (0..<100).map { RequestOp(request: .requestPut(PutRequest(key: [9, group, $0], lease: 7))) }
+            member.call(RPC.KV.txn, TxnRequest(success: puts))
+        }
         let all = #"{"key": "Bw==", "range_end": "CA=="}"#
         member.post("/v3/kv/range", all)
         member.postAndSleep("/v3/kv/range", all)
         member.post("/v3/kv/range", #"{"key": "Bw=="}"#)
         member.post("/v3/kv/range", all)
         member.call(RPC.KV.range, RangeRequest(key: [7], rangeEnd: [8]))
+        member.post("/v3/lease/timetolive", #"{"ID": 7, "keys": true}"#)
+        member.call(RPC.Lease.leaseTimeToLive, LeaseTimeToLiveRequest(id: 7, keys: true))
         member.run { loop.stop() }
-        let refused = member.statuses.dropLast(2).filter { !$0.isOK }
+        let refused = member.statuses.dropLast(4).filter { !$0.isOK }
         #expect(refused.isEmpty)
-        for status in member.statuses.suffix(2) { #expect(status.message.contains("127.0.0.1 may make 1 large reads at a time")) }
+        for status in member.statuses.suffix(4) { #expect(status.message.contains("127.0.0.1 may make 1 large reads at a time")) }
     }
 
     @Test(arguments: [

@@ -24,7 +24,7 @@ extension ClientAPI {
         add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in RangeStream(self, caller, outlet) }
     }
 
-    private func failing(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
+    func failing(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
         do throws(GRPCStatus) { try body() } catch { member.respond(reply, .failure(error)) }
     }
 

@@ -22,10 +22,14 @@ extension ClientAPI {
             try state.authoriseLeaseRevoke(LeaseID(request.id), identity)
             member.propose(request, identity: identity, reply)
         }
-        add("/etcdserverpb.Lease/LeaseTimeToLive", for: .user, LeaseTimeToLiveRequest.self) {
-            [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            try state.authoriseTimeToLive(LeaseID(request.id), withKeys: request.keys, identity)
-            if member.isLeader { answer(timeToLive(request), withKeys: request.keys, reply) } else { askLeader(request, identity, reply) }
+        add("/etcdserverpb.Lease/LeaseTimeToLive") { [unowned self] caller, message, reply in
+            failing(reply) { () throws(GRPCStatus) in
+                let identity = try identify(caller)
+                try state.auth.checkUser(identity)
+                let request = try decode(LeaseTimeToLiveRequest.self, message)
+                try state.authoriseTimeToLive(LeaseID(request.id), withKeys: request.keys, identity)
+                TimeToLiveCall(api: self, request: request, identity: identity, call: reply.call ?? caller.call, reply: reply).answer()
+            }
         }
         add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
@@ -50,56 +54,13 @@ extension ClientAPI {
     }
 
     /// So many leases, or keys of one, are listed at once.
-    private static let listedAtOnceMax = 1_000
+    static let listedAtOnceMax = 1_000
 
     /// Without the keys.
     func timeToLive(_ request: LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse {
         let times = state.lessor.timeToLive(LeaseID(request.id), now: state.clock.now)
         return LeaseTimeToLiveResponse(
             header: header(), id: request.id, ttl: times.map { $0.remaining ?? 0 } ?? -1, grantedTTL: times?.granted ?? 0)
-    }
-
-    private func answer(_ response: LeaseTimeToLiveResponse, withKeys: Bool, _ reply: Reply) {
-        var response = response
-        let keys = (withKeys ? state.lessor.keys(of: LeaseID(response.id)) : nil) ?? SortedKeys()
-        guard keys.count > Self.listedAtOnceMax else {
-            response.keys = Array(keys.all)
-            return member.respond(reply, .success(response.encoded()))
-        }
-        let beginning = response.encoded()
-        reply.began(member.accessLog, answerBytes: beginning.count, nil)
-        sendLarge(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
-    }
-
-    private func askLeader(_ request: LeaseTimeToLiveRequest, _ identity: Identity, _ reply: Reply) {
-        let id = LeaseID(request.id)
-        // The leader would send them all at once. This member has the same when it has caught up, and can send them in pieces.
-        let listsItself = request.keys && state.lessor.keys(of: id)?.count ?? 0 > Self.listedAtOnceMax
-        var asked = LeasePB.LeaseInternalRequest()
-        asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id, keys: request.keys && !listsItself)
-        forward("/leases/internal", body: asked.encoded()) { [unowned self] result in
-            let response: LeaseTimeToLiveResponse
-            do throws(GRPCStatus) { response = try timeToLive(of: id, try result.get()) } catch {
-                return member.respond(reply, .failure(error))
-            }
-            guard listsItself, response.ttl >= 0 else { return member.respond(reply, .success(response.encoded())) }
-            member.linearizable { [unowned self] failure in
-                if let failure { return member.respond(reply, .failure(failure)) }
-                do throws(GRPCStatus) { try state.authoriseLeaseKeys(id, .read, identity) } catch {
-                    return member.respond(reply, .failure(error))
-                }
-                answer(state.lessor.contains(id) ? response : timeToLive(request), withKeys: true, reply)
-            }
-        }
-    }
-
-    private func timeToLive(of id: LeaseID, _ answer: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
-        // This is not an error: a lease that does not exist has no time left.
-        if answer.status == 404 { return LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: -1) }
-        guard answer.status == 200, var response = (try? LeasePB.LeaseInternalResponse(decoding: answer.body))?.leaseTimeToLiveResponse
-        else { throw GRPCStatus(.unknown, answer.text) }
-        response.header = header()
-        return response
     }
 
     /// Encodes a whole list of so many leases or keys: a long one on another thread.
