@@ -337,10 +337,10 @@ class Loopback:
 class Cluster:
     """The members of one scenario, by number; `cluster[1]` is n1. `flags`: by kind or for "all", and further ones by (kind, number)."""
 
-    def __init__(self, programs, seed, size=3, kind=None, flags=None, place=None, tls=False):
+    def __init__(self, programs, seed, size=3, kind=None, flags=None, place=None, tls=False, below=None):
         self.programs, self.random = programs, random.Random(seed)
         self.place = place or Loopback()
-        self.directory = tempfile.mkdtemp(prefix="covey-cluster-")
+        self.directory = tempfile.mkdtemp(prefix="covey-cluster-", dir=below)
         self.certificates = Certificates(os.path.join(self.directory, "certificates")) if tls else None
         self.extra = flags or {}
         self.nodes = {}

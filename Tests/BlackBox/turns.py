@@ -10,6 +10,7 @@ its memory, however large the answer is. The length of the longest turn is print
 import base64
 import http.client
 import json
+import os
 import queue
 import re
 import threading
@@ -185,5 +186,46 @@ def with_further_loops(stage):
     return everything(stage, 3)
 
 
+def waits_for_disk(node):
+    """How often the member's thread, and the whole process, has waited for a page."""
+    counts = []
+    for path in ("/proc/{0}/task/{0}/stat", "/proc/{0}/stat"):
+        with open(path.format(node.process.pid)) as file:
+            counts.append(int(file.read().rpartition(")")[2].split()[9]))
+    return counts
+
+
+def out_of_the_cache(node):
+    node.stop()
+    for folder, _, names in os.walk(node.data):
+        for name in names:
+            with open(os.path.join(folder, name)) as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    node.start("existing")
+    node.cluster.ready()
+
+
+def from_the_disk(stage):
+    """As after a restart of the machine, or with a store that is larger than its memory."""
+    keys, node = 50_000, stage.cluster(1, below="/var/tmp")[1]
+
+    def key(number):
+        # So long that the index is saved. Otherwise the next start would read the whole store.
+        return b"k/%08d" % number + bytes(200)
+    for start in range(0, keys, 125):
+        # Neighbours in an answer are far apart in the store.
+        puts = [{"request_put": dict(key=key(i * 7919 % keys), value=VALUE)} for i in range(start, start + 125)]
+        node.call("KV/Txn", success=puts)
+    out_of_the_cache(node)
+    before = waits_for_disk(node)
+    page = node.call("KV/Range", seconds=120, limit=1000, **ALL)
+    own, every = (after - earlier for after, earlier in zip(waits_for_disk(node), before))
+    expect([pair.key for pair in page.kvs] == [key(i) for i in range(1000)] and page.more and page.count == keys, "another page")
+    expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
+    # Two pairs, and the branches above them.
+    expect(own <= 20, "the member's thread waited for the disk %d times of %d" % (own, every))
+    return "the member's thread waited for the disk %d times of %d" % (own, every)
+
+
 if __name__ == "__main__":
-    scenario_main([with_one_loop, with_further_loops])
+    scenario_main([with_one_loop, with_further_loops, from_the_disk])

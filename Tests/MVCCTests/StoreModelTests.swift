@@ -30,7 +30,7 @@ struct StoreRun {
         self.seed = seed
         random = SeededRandom(seed: seed)
         disk.holdsCommits = true
-        store = try KeyValueStore(disk)
+        store = try KeyValueStore(disk, breather: Self.breather(seed))
         // Few keys so that they meet often, many so that the tree splits and joins.
         let count = seed % 3 == 0 ? 400 : 12
         var random = random.fork()
@@ -40,6 +40,14 @@ struct StoreRun {
         }
         keys.append([0])
         keys.append([0xff, 0xff])
+    }
+
+    /// For some seeds reads stop early, as they do when records come from the disk.
+    private static func breather(_ seed: UInt64) -> Breather {
+        let breather = Breather()
+        var random = SeededRandom(seed: seed)
+        if seed % 4 == 2 { breather.lookAtDisk = { random.chance(1, in: 2) } }
+        return breather
     }
 
     mutating func key() -> [UInt8] { keys.randomElement(using: &random)! }
@@ -389,7 +397,7 @@ struct StoreRun {
         disk.holdsCommits = true
         var attached: [[UInt8]: Int64] = [:]
         let runsOf = [1, 3, 20, RunReader.revisionsMost].randomElement(using: &random)!
-        store = try KeyValueStore(disk, runsOf: runsOf) { attached[$0] = $1 }
+        store = try KeyValueStore(disk, breather: Self.breather(seed), runsOf: runsOf) { attached[$0] = $1 }
         if !store.isCompacting { try compareWithAllRevisions() }
         if clean {
             #expect(store.currentRevision == model.current, "seed \(seed)")

@@ -39,6 +39,12 @@ int covey_host_name(const void *address, unsigned length, char *host, unsigned s
 
 int covey_thread_name(const char *name) { return pthread_setname_np(pthread_self(), name); }
 
+struct covey_faults covey_page_faults(void) {
+    struct rusage usage = {0};
+    getrusage(RUSAGE_THREAD, &usage);
+    return (struct covey_faults){.major = usage.ru_majflt, .minor = usage.ru_minflt};
+}
+
 int covey_end_with_parent(int signal) { return prctl(PR_SET_PDEATHSIG, signal); }
 
 int covey_epoll_control(int epoll, int operation, int descriptor, uint32_t events, uint64_t data) {

@@ -3,7 +3,8 @@
 // The order of evaluation is part of the contract (docs/spec/requests.md#ranges): collect in key order (at most limit + 1 when
 // nothing reorders or filters), drop by revision filters, sort, cut to the limit. The count is of all keys in the range.
 //
-// An answer may be cut at a given size, so that no range holds up other requests. A `RangeCursor` reads the rest.
+// An answer may be cut at a given size, so that no range holds up other requests. It is then also cut as soon as a pair had to come from
+// the disk. A `RangeCursor` reads the rest.
 
 import Foundations
 
@@ -217,12 +218,12 @@ extension KeyValueStore {
         // The rest after a cut is prepared after the loop, to keep the loop short for small answers.
         var cutAt: KeyIndex.Ref = 0
         while given < limit, let (ref, version) = next(&scan, at: main) {
-            pairs.add(version, self, &bytes)
+            let hasWaited = pairs.add(version, self, &bytes)
             given += 1
             last = ref
             let weight = options.weight(version)
             weightLeft -= weight
-            if weightLeft <= 0 {
+            if weightLeft <= 0 || hasWaited && weightMax != .max {
                 cutAt = ref
                 break
             }
@@ -276,12 +277,14 @@ extension KeyValueStore {
     /// Appends pairs one after the other. Pairs that are neighbours in the answer and in the store are looked up together, because
     /// most of the cost is around each look-up.
     struct Gathering {
-        private static let keysMax = 256
+        /// So many may come from the disk before anybody notices. The first groups are smaller.
+        private static let keysMax = 16
 
         private let options: RangeOptions
         private let tag: UInt8
         private let firstPending: Revision
         private var keys: [UInt8] = []
+        private var groupBytes = 2 * RevisionKey.putCount
 
         init(_ store: KeyValueStore, _ options: RangeOptions, _ tag: UInt8) {
             self.options = options
@@ -291,16 +294,19 @@ extension KeyValueStore {
             keys.reserveCapacity(Gathering.keysMax * RevisionKey.tombstoneCount)
         }
 
+        /// True when this has waited for the disk.
         @inline(__always)
-        mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) {
+        mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) -> Bool {
             if options.keysOnly || version.revision >= firstPending {
                 store.appendStored(keys: &keys, field: tag, to: &bytes)
-                return store.append(version, options, tag, &bytes)
+                store.append(version, options, tag, &bytes)
+                return store.breather.hasWaitedForDisk()
             }
             RevisionKey.append(version.revision, isTombstone: false, to: &keys)
-            if keys.count >= Gathering.keysMax * RevisionKey.putCount {
-                store.appendStored(keys: &keys, field: tag, to: &bytes)
-            }
+            if keys.count < groupBytes { return false }
+            store.appendStored(keys: &keys, field: tag, to: &bytes)
+            groupBytes = min(2 * groupBytes, Gathering.keysMax * RevisionKey.putCount)
+            return store.breather.look()
         }
 
         mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
@@ -356,10 +362,10 @@ extension KeyValueStore {
         repeat {
             let steps = weightMax == .max ? 1_024 : Self.stepsMax(weightMax)
             cursor.advance(self, stepsMax: steps) { version in
-                pairs.add(version, self, &bytes)
+                let hasWaited = pairs.add(version, self, &bytes)
                 result.pairs += 1
                 weightLeft -= options.weight(version)
-                return weightLeft > 0
+                return weightLeft > 0 && !hasWaited
             }
             if !cursor.isFinished { breather.step(by: steps) }
         } while !cursor.isFinished && weightMax == .max

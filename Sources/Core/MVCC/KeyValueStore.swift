@@ -239,6 +239,7 @@ package final class KeyValueStore {
             if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         invariant(missing == 0, "\(missing) revisions are in the index, so they are in the store")
+        breather.noteLookUp()
         keys.removeAll(keepingCapacity: true)
     }
 
@@ -247,6 +248,7 @@ package final class KeyValueStore {
         // The local variable keeps this object's field free during the call.
         let key = revisionKey
         var isFound = false
+        breather.noteLookUp()
         view.get(.key, key.rawSpan) {
             if let stored = $0 {
                 isFound = true
@@ -267,6 +269,7 @@ package final class KeyValueStore {
         var goesOn = true
         if from.compare(limit.rawSpan) < 0 {
             view.scan(.key, from: from, to: limit) { key, stored in
+                breather.noteNextRecord()
                 goesOn = body(key, stored)
                 return goesOn
             }

@@ -124,7 +124,7 @@ package struct RangeCursor {
                     more = true
                 }
             }
-            if !goesOn || steps >= stepsMax { return ref }
+            if !goesOn || steps >= stepsMax || filters && store.breather.hasWaitedForDisk() { return ref }
         }
     }
 
@@ -204,7 +204,7 @@ extension KeyValueStore {
             sum += fieldBytes(version, keysOnly: keysOnly)
             // Reading from the store costs as much as visiting many keys.
             left -= keysOnly || version.storedBytes == 0 ? 16 : 1
-            return left > 0
+            return left > 0 && !breather.hasWaitedForDisk()
         }
         bytes += sum
     }
@@ -220,10 +220,10 @@ extension KeyValueStore {
         var count = 0
         var weightLeft = weightMax
         cursor.advance(self, stepsMax: 10_000) { version in
-            pairs.add(version, self, &bytes)
+            let hasWaited = pairs.add(version, self, &bytes)
             count += 1
             weightLeft -= options.weight(version)
-            return weightLeft > 0 && count < keysMax
+            return weightLeft > 0 && count < keysMax && !hasWaited
         }
         pairs.finish(self, &bytes)
         return count

@@ -78,7 +78,7 @@ final class RangeSearch {
                 count += 1
                 if count <= seenMax { add(version, store, &budget) }
             }
-            if budget <= 0 {
+            if budget <= 0 || store.breather.hasWaitedForDisk() {
                 if from == first { makeRoom(store) }
                 from = [UInt8](index.key(ref)) + [0]
                 return

@@ -31,7 +31,7 @@ struct RevisionSurvey {
                 shares[number, default: Share(changes: sub..<sub, count: 0)].add(sub)
             }
             weight += WatchHub.weight(stored.byteCount) + 64 * matched.count
-            return weight < weightMax
+            return weight < weightMax && !store.breather.hasWaitedForDisk()
         }
         return left.isEmpty
     }

@@ -62,7 +62,7 @@ package final class SettledCompares {
                 hasKeys = true
                 left -= RangeOptions().weight(version) >> 12
             }
-            if left > 0 { continue }
+            if left > 0, !store.breather.hasWaitedForDisk() { continue }
             walk = ([UInt8](index.key(ref)) + [0], hasKeys)
             return nil
         }

@@ -201,7 +201,9 @@ private struct TxnRun {
         return rest
     }
 
-    private mutating func spend(_ weight: Int) { if weightLeft != .max { weightLeft = max(0, weightLeft - weight) } }
+    private mutating func spend(_ weight: Int, _ store: KeyValueStore) {
+        if weightLeft != .max { weightLeft = store.breather.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
+    }
 
     private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
         guard ranges.areAnswered else { return nil }
@@ -216,7 +218,7 @@ private struct TxnRun {
             let result = try store.range(range.key, range.rangeEnd, options, weightMax: weightLeft, into: &response)
             if let rest = result.rest { return AnswerRest(rest.cursor) }
             result.appendCounts(to: &response)
-            spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs))
+            spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs), store)
         } catch {
             rangeError = rangeError ?? error
         }
@@ -230,7 +232,7 @@ private struct TxnRun {
         var rest: AnswerRest?
         if put.prevKv && ranges.areAnswered {
             rest = store.listPrevious(put.key, request.extracting(first: 0), field: 0x12, weightMax: weightLeft, into: &response)
-            spend(response.count)
+            spend(response.count, store)
         }
         store.put(put)
         return rest
@@ -242,7 +244,7 @@ private struct TxnRun {
         var rest: AnswerRest?
         if delete.prevKv && ranges.areAnswered {
             rest = store.listPrevious(delete.key, delete.rangeEnd, field: 0x1a, weightMax: weightLeft, into: &previous)
-            spend(previous.count)
+            spend(previous.count, store)
         }
         let count = store.deleteRange(delete.key, delete.rangeEnd)
         appendHeader(store, &response)

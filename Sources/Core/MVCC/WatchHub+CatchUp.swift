@@ -77,9 +77,9 @@ extension WatchHub {
         struct Change {
             var main: Int64
             var isDelete: Bool
-            var create: Int64
             var stored: Range<Int>
-            var key: Range<Int>
+            /// Only where a watcher wants it.
+            var previous: [UInt8]?
         }
 
         var bytes: [UInt8] = []
@@ -117,7 +117,8 @@ extension WatchHub {
                 // A few large pairs, up to some four megabytes, are one message as they are from etcd. To copy them is quick.
                 // Many small ones are dearer; a thousand of the smallest still fit.
                 let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
-                if main != 0 && (left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax) {
+                let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
+                if main != 0 && (isFull || store.breather.hasWaitedForDisk()) {
                     slice.through = main
                     return false
                 }
@@ -144,11 +145,11 @@ extension WatchHub {
             if isWanted {
                 let start = slice.bytes.count
                 slice.bytes.append(stored)
-                slice.changes.append(
-                    Slice.Change(
-                        main: main, isDelete: isTombstone, create: parts.createRevision,
-                        stored: start..<slice.bytes.count,
-                        key: start + parts.key.lowerBound..<start + parts.key.upperBound))
+                var change = Slice.Change(main: main, isDelete: isTombstone, stored: start..<slice.bytes.count)
+                if options.contains(.previousPairs) {
+                    change.previous = store.previousPair(stored.extracting(parts.key), main, create: parts.createRevision)
+                }
+                slice.changes.append(change)
                 if lastWanted != main {
                     wantedMains += 1
                     lastWanted = main
@@ -209,12 +210,9 @@ extension WatchHub {
             store.breather.step()
             let change = slice.changes[Int(i)]
             let bytes = slice.bytes
-            let previous =
-                withPrevious
-                ? store.previousPair(bytes.rawSpan.extracting(change.key), change.main, create: change.create) : nil
             encoder.append(
                 isDelete: change.isDelete, main: change.main, stored: bytes.rawSpan.extracting(change.stored),
-                previous: previous)
+                previous: withPrevious ? change.previous : nil)
         }
         return encoder.block()
     }

@@ -232,6 +232,8 @@ package final class Member {
         remembrance = Remembrance(self, silentAfter: opened.silentAfter)
         loop.atEndOfTurn { [unowned self] in turn() }
         opened.breather.pause = { [unowned self] in breathe() }
+        var diskWaits = DiskWaits()
+        opened.breather.lookAtDisk = { diskWaits.hasNew(turn: loop.turns) }
         watchTurns()
         setClock()
     }

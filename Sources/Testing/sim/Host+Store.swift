@@ -35,7 +35,14 @@ extension Host {
         settings.lease.minimumTTL = 1
         settings.lease.electionTimeout = Nanoseconds(10 * world.plan.tick) * 1_000
         settings.learnersMax = 2
-        do throws(RestoreError) { return try StateMachine(store, settings: settings, hasher: PlainPasswords()) } catch {
+        // Reads stop in further places when they have had to wait for the disk.
+        let breather = Breather()
+        var looks = 0
+        breather.lookAtDisk = {
+            looks += 1
+            return looks % 3 == 0
+        }
+        do throws(RestoreError) { return try StateMachine(store, settings: settings, hasher: PlainPasswords(), breather: breather) } catch {
             world.fail("\(id) cannot open its store: \(error)")
         }
     }

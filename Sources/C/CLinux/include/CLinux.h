@@ -30,6 +30,10 @@ int covey_epoll_control(int epoll, int operation, int descriptor, uint32_t event
 uint64_t covey_event_data(const struct epoll_event *event);
 uint32_t covey_event_bits(const struct epoll_event *event);
 
+// Those of the calling thread: for a major one it has waited for the disk.
+struct covey_faults { long major, minor; };
+struct covey_faults covey_page_faults(void);
+
 // Gives the blocks of a part of a file back to the file system. The file keeps its length. Returns 0 or errno.
 int covey_punch_hole(int descriptor, int64_t offset, int64_t length);
 
