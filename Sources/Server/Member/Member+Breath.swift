@@ -1,5 +1,5 @@
-// Keeps in touch with other members during long work that cannot be cut into slices, such as checking a user's rights to all
-// keys of a lease. Clients wait until it is done. Other members must not wait: they replace a leader that is silent for
+// Keeps in touch with other members during long work that cannot be cut into slices, such as building the index of a store that
+// has arrived. Clients wait until it is done. Other members must not wait: they replace a leader that is silent for
 // an election timeout, and a leader that hears nobody steps down. Work that goes through many keys therefore pauses now and then
 // (`Breather`) to receive messages, write entries to the log, and answer.
 //
@@ -83,7 +83,8 @@ extension Member {
                 isStarting = false
                 return
             }
-            guard let untold = long.note(took, now: loop.now) else { return }
+            // Nor does one wait for the turn that ends it, in which the index is saved.
+            guard !isStopped, let untold = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(SlowRequest.shown($0.took))" }.joined(separator: ", ")
             let tell = took > LongTurns.alarming ? warn : report
             tell(
