@@ -110,16 +110,16 @@ final class ClusterBench {
         var changes = [0.0, 0.0]
         for _ in 0..<options.rounds {
             for (i, cluster) in [covey, etcd].enumerated() {
-                let before = cluster.leaderChanges
-                NewcomerLoad(puts: cluster.ports, tls: cluster.leader.port + 2, certificates, quietSeconds: options.seconds)
-                    .run(into: &results[i], cpu: { cluster.cpuSeconds }, memory: { cluster.leader.mebibytes("VmRSS") })
+                let (before, leader) = (cluster.leaderChanges, cluster.leader)
+                NewcomerLoad(puts: cluster.ports, tls: leader.port + 2, certificates, quietSeconds: options.seconds)
+                    .run(into: &results[i], cpu: { cluster.cpuSeconds }, memory: { leader.mebibytes("VmRSS") })
                 changes[i] += cluster.leaderChanges - before
             }
         }
         report.add(
             "three members: 10,000 new TLS connections to the leader offered in ten seconds",
             [Figure(name: "changes of the leader", unit: "", ours: changes[0], theirs: changes[1], limit: 0)]
-                + NewcomerLoad.figures(&results))
+                + NewcomerLoad.figures(&results, report))
     }
 
     /// Measures how long a follower needs to answer a linearizable read after it was away while a gibibyte was written.
@@ -202,9 +202,15 @@ final class MeasuredCluster {
 
     private func leads(_ member: MeasuredServer) -> Bool { metric("etcd_server_is_leader", of: member) == 1 }
 
+    /// The load before may have caused an election, which is waited for.
     var leader: MeasuredServer {
-        guard let found = members.first(where: leads) else { fail("\(name): no member leads") }
-        return found
+        let begin = monotonic()
+        while true {
+            let leading = members.filter(leads)
+            if leading.count == 1 { return leading[0] }
+            if monotonic() - begin > 60_000_000_000 { fail("\(name): \(leading.count) members lead") }
+            usleep(100_000)
+        }
     }
 
     /// How often a member has seen another leader, added up over all members.
@@ -212,9 +218,8 @@ final class MeasuredCluster {
 
     /// Members that do not lead, just now.
     private var following: [MeasuredServer] {
-        let found = members.filter { !leads($0) }
-        if found.count != 2 { fail("\(name): \(3 - found.count) members lead") }
-        return found
+        let leader = leader
+        return members.filter { $0 !== leader }
     }
 
     var followers: [Int] { following.map(\.port) }

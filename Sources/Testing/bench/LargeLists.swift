@@ -34,15 +34,19 @@ struct LargeLists {
         }
         // Sizes are compared with each other, so each round has all of them. Other work on the machine can only make a list dearer.
         let rounds = (0..<rounds).map { _ in LargeLists.megabytes.map { size in servers.map { lists($0, size) } } }
+        var first: [Double] = []
         for (place, size) in LargeLists.megabytes.enumerated() {
             let results = servers.indices.map { server in
                 let all = rounds.map { $0[place][server] }
                 return (cpu: all.map(\.cpu).reduce(.infinity, min), memory: all.map(\.memory).reduce(0, max))
             }
+            if place == 0 { first = results.map(\.cpu) }
+            let growth = zip(results, first).map { $0.cpu / $1 }
             report.add(
                 "list of \(size) MB, keys of 1 kB, one after the other",
                 [
                     Figure(name: "server CPU per MB", unit: "ms", ours: results[0].cpu, theirs: results[1].cpu, target: 3),
+                    Figure(name: "the same over that of 10 MB", unit: "x", ours: growth[0], theirs: growth[1], limit: 1.2),
                     Figure(name: "memory added", unit: "MiB", ours: results[0].memory, theirs: results[1].memory, limit: 8),
                 ])
         }

@@ -13,9 +13,9 @@ func monotonic() -> UInt64 {
 
 /// Measured times in nanoseconds. All are kept, and sorted on demand.
 struct Latencies {
-    private var values: [UInt32] = []
+    private var values: [UInt64] = []
 
-    mutating func add(_ nanoseconds: UInt64) { values.append(UInt32(clamping: nanoseconds)) }
+    mutating func add(_ nanoseconds: UInt64) { values.append(nanoseconds) }
     mutating func add(_ others: Latencies) { values += others.values }
 
     /// The percentile in microseconds.

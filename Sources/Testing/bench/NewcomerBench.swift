@@ -39,7 +39,7 @@ struct NewcomerBench {
             for server in servers { server.stop() }
             report.add(
                 "10,000 new TLS connections offered in ten seconds" + (isCertified ? ", clients have certificates" : ""),
-                NewcomerLoad.figures(&results))
+                NewcomerLoad.figures(&results, report))
         }
     }
 }
@@ -55,6 +55,9 @@ struct NewcomerLoad {
         var cpu = 0.0
         var memory = 0.0
         var served = 0
+        var unserved = 0
+        /// Why the first of those was not served.
+        var failure: String?
     }
 
     static let count = 10_000
@@ -85,7 +88,8 @@ struct NewcomerLoad {
         result.memory = max(result.memory, memory() - before.memory)
         guard let outcome = newcomers.outcome else { fail("the puts ended before the last connection was made") }
         newcomers.leave()
-        if let reason = outcome.failure { fail("port \(tls): \(NewcomerLoad.count - outcome.served) connections failed: \(reason)") }
+        result.unserved += NewcomerLoad.count - outcome.served
+        result.failure = result.failure ?? outcome.failure
         result.served += outcome.served
         result.rates.append(Double(outcome.served) / outcome.seconds)
         result.latencies.add(outcome.latencies)
@@ -102,7 +106,10 @@ struct NewcomerLoad {
     }
 
     /// `results`: Covey's and the other's.
-    static func figures(_ results: inout [Result]) -> [Figure] {
+    static func figures(_ results: inout [Result], _ report: Report) -> [Figure] {
+        if let reason = results[0].failure { fail("covey: \(results[0].unserved) new connections failed: \(reason)") }
+        // That the other one loses its leader under this load is a result.
+        if let reason = results[1].failure { report.note("etcd did not serve \(results[1].unserved) new connections: \(reason)") }
         func figure(_ name: String, _ unit: String, limit: Double? = nil, _ value: (inout Result) -> Double) -> Figure {
             Figure(name: name, unit: unit, ours: value(&results[0]), theirs: value(&results[1]), limit: limit)
         }

@@ -115,6 +115,9 @@ enum ServerBench {
         }
         // For ten thousand connections. The servers inherit it.
         DescriptorLimit.raise()
+        // Clients of etcd are mostly written in Go and begin with X25519, as OpenSSL does by itself. A machine's own settings may put a key
+        // exchange in front that takes ten times as long, and then that is what is measured.
+        unsafe setenv("OPENSSL_CONF", "/dev/null", 0)
         let report = Report(etcd: "etcd " + version)
         let folder = temporaryFolder()
         defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
