@@ -33,11 +33,16 @@ struct LargeLists {
             fill(server)
         }
         // Sizes are compared with each other, so each round has all of them. Other work on the machine can only make a list dearer.
-        let rounds = (0..<rounds).map { _ in LargeLists.megabytes.map { size in servers.map { lists($0, size) } } }
+        let rounds = (0..<rounds).map { _ in
+            servers.map { server in
+                QuietMachine.wait(report)
+                return LargeLists.megabytes.map { lists(server, $0) }
+            }
+        }
         var first: [Double] = []
         for (place, size) in LargeLists.megabytes.enumerated() {
             let results = servers.indices.map { server in
-                let all = rounds.map { $0[place][server] }
+                let all = rounds.map { $0[server][place] }
                 return (cpu: all.map(\.cpu).reduce(.infinity, min), memory: all.map(\.memory).reduce(0, max))
             }
             if place == 0 { first = results.map(\.cpu) }
@@ -50,12 +55,21 @@ struct LargeLists {
                     Figure(name: "memory added", unit: "MiB", ours: results[0].memory, theirs: results[1].memory, limit: 8),
                 ])
         }
-        let quiet = servers.map(delays)
+        let quiet = servers.map { server in
+            QuietMachine.wait(report)
+            return LargeLists.p99(delays(server))
+        }
         for (readers, name, what, request, target) in [
             (2, "two list 50 MB again and again", "lists", list(50), 3.0),
             (16, "16 read 50 MB in pages of 500 keys", "pages", middlePage, 8.0),
         ] {
-            let beside = servers.map { delaysBeside(request, readers, $0) }
+            let rounds = (0..<self.rounds).map { _ in servers.map { delaysBeside(request, readers, $0) } }
+            // As in all cases: percentiles of all rounds, and the throughput of the best.
+            let beside = servers.indices.map { server in
+                var delays = [Latencies(), Latencies()]
+                for round in rounds { for call in delays.indices { delays[call].add(round[server].delays[call]) } }
+                return (p99: LargeLists.p99(delays), answers: rounds.map { $0[server].answers }.reduce(0, max))
+            }
             var figures: [Figure] = []
             for (i, call) in ["puts", "reads"].enumerated() {
                 figures += [
@@ -105,21 +119,28 @@ struct LargeLists {
         return ((server.cpuSeconds - cpu) * 1000 / Double(count * megabytes), most - before)
     }
 
-    /// The p99 of one client's puts, and then that of its reads.
-    private func delays(_ server: MeasuredServer) -> [Double] {
+    private static func p99(_ delays: [Latencies]) -> [Double] {
+        delays.map { latencies in
+            var latencies = latencies
+            return latencies.percentile(0.99)
+        }
+    }
+
+    /// Those of one client's puts, and then those of its reads.
+    private func delays(_ server: MeasuredServer) -> [Latencies] {
         let key = Array("bench/hot".utf8)
         let put = PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 256)).encoded()
         return [(LargeLists.put, put), (LargeLists.range, RangeRequest(key: key).encoded())].map { method, message in
             let load = UnaryLoad(.init(connections: 1, streams: 1, seconds: seconds), method, message)
             load.run(port: server.port)
             if load.failed > 0 { fail("\(server.name) refuses \(method.path)") }
-            var latencies = load.latencies
-            return latencies.percentile(0.99)
+            return load.latencies
         }
     }
 
     /// The same while others send one request over and over.
-    private func delaysBeside(_ request: [UInt8], _ readers: Int, _ server: MeasuredServer) -> (p99: [Double], answers: Double) {
+    private func delaysBeside(_ request: [UInt8], _ readers: Int, _ server: MeasuredServer) -> (delays: [Latencies], answers: Double) {
+        QuietMachine.wait(report)
         let done = Mutex(0.0)
         let (port, seconds, folder) = (server.port, 2 * seconds + 1, folder)
         let others = BackgroundThread(name: "lists") {
@@ -129,8 +150,8 @@ struct LargeLists {
         }
         // Waits until the requests are being answered.
         usleep(500_000)
-        let p99 = delays(server)
+        let delays = delays(server)
         others.join()
-        return (p99, done.withLock { $0 })
+        return (delays, done.withLock { $0 })
     }
 }

@@ -26,7 +26,8 @@ struct ManyDeleted {
         let results = servers.map { server in
             server.startEmpty()
             fill(server)
-            let turns = server.turns
+            QuietMachine.wait(report)
+            let (turns, stolen) = (server.turns, QuietMachine.stolenMilliseconds)
             let delete = DeleteRangeRequest(key: ManyDeleted.first, rangeEnd: ManyDeleted.end).encoded()
             let deleted = beside(server, LoadMethod("/etcdserverpb.KV/DeleteRange"), delete, seconds: 0.2)
             let compact = CompactionRequest(revision: Int64(ManyDeleted.keys / ManyDeleted.putsInOne) + 2).encoded()
@@ -34,7 +35,9 @@ struct ManyDeleted {
             let compacted = beside(server, LoadMethod("/etcdserverpb.KV/Compact"), compact, seconds: 5)
             let added = zip(server.turns, turns).map { (bound: $0.bound, count: $0.count - $1.count) }
             if let all = added.last?.count, let longest = added.first(where: { $0.count == all }) {
-                report.note("of \(all) turns while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms")
+                report.note(
+                    "of \(all) turns while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms; "
+                        + "the machine's host took \(QuietMachine.stolenMilliseconds - stolen) ms from its processors meanwhile")
             }
             server.startEmpty()
             return (deleted, compacted)
