@@ -49,6 +49,31 @@ import Testing
         try comparePages(store, from: key(count / 3))
     }
 
+    /// LMDB looks up what the finder misses, so a finder that loses its way would only be slow.
+    @Test func `the finder itself finds every record of a deep tree`() throws {
+        let count = 50_000
+        try LMDBStore.create(place("store"))
+        let store = try LMDBStore.open(place("store"))
+        func key(_ i: Int) -> [UInt8] { RevisionKey.encode(Revision(main: Int64(i % count))) }
+        var batch = StoreBatch(number: 1)
+        for i in 0..<count { batch.put(.key, key(i), [UInt8](repeating: UInt8(i % 251), count: 1_900), append: true) }
+        store.submit(batch)
+        store.waitUntilCommitted()
+        let reader = try store.environment.acquireReader()
+        defer { store.environment.release(reader) }
+        let finder = try #require(reader.finder(.key))
+        #expect(finder.depth > 3)
+        var right = 0
+        for first in stride(from: 0, to: count, by: RecordFinder.most) {
+            let numbers = (first..<first + RecordFinder.most).map { $0 * 7_919 % count }
+            let keys = numbers.flatMap(key)
+            _ = finder.find(keys.rawSpan, each: RevisionKey.putCount) { i, stored in
+                if let stored, stored[byte: 1_000] == UInt8(numbers[i] % 251) { right += 1 }
+            }
+        }
+        #expect(right == count)
+    }
+
     /// A long walk has the system read ahead the very pages that it will come to.
     private func comparePages(_ store: LMDBStore, from: [UInt8]) throws {
         let reader = try store.environment.acquireReader()

@@ -3,7 +3,7 @@
 // the others while it looks through one:
 //
 //     root      16 searches, ask for 16 pages
-//     branch    16 searches, ask for 16 pages
+//     branch    16 searches, a step of each at a time, ask for 16 pages
 //     leaf      16 searches, ask for 16 values
 //
 // It is only a quicker way. What it does not find is looked up by LMDB, so it has to be careful but not complete.
@@ -26,6 +26,10 @@ import MVCC
     private static let valueIsElsewhere: UInt16 = 1
     private static let treeBytes = 48
     private static let lineBytes = 64
+    /// The processor cannot fetch sixteen whole values at once. It is asked for the rest of each while the one before is read, and goes on
+    /// by itself with longer ones.
+    private static let firstLines = 2
+    private static let linesMost = 24
     /// The map begins at a multiple of this.
     private static let systemPageBytes = sysconf(Int32(_SC_PAGESIZE))
 
@@ -37,6 +41,9 @@ import MVCC
         var valueBytes = -1
         /// Where the record is on its page.
         var place = -2
+        /// The children among which it goes on, while the searches take their steps together.
+        var low = 0
+        var high = 0
     }
 
     @safe let map: UnsafeRawPointer
@@ -75,7 +82,12 @@ import MVCC
         for i in 0..<count {
             searches[i].prefix = unsafe keys.unsafeLoadUnaligned(fromByteOffset: i &* keyBytes, as: UInt64.self).bigEndian
         }
-        for _ in 1..<depth {
+        for level in 1..<depth {
+            // The few pages of the two top levels stay in the processor's cache.
+            if level > 2 {
+                descendTogether(&searches, count, keys, keyBytes)
+                continue
+            }
             for i in 0..<count where searches[i].page > 0 {
                 searches[i].page = child(searches[i], keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes))
                 ask(searches[i].page)
@@ -88,10 +100,37 @@ import MVCC
             if i > 0, searches[i].place == searches[i &- 1].place &+ 1 || searches[i].place == 0 { neighbours &+= 1 }
         }
         for i in 0..<count {
+            if i &+ 1 < count { askForValue(searches[i &+ 1], lines: RecordFinder.firstLines..<RecordFinder.linesMost) }
             let found = searches[i]
             body(i, found.valueBytes < 0 ? nil : unsafe RawSpan(_unsafeStart: map + found.value, byteCount: found.valueBytes))
         }
         return neighbours > count / 2
+    }
+
+    /// Each step of a binary search waits for memory. While one search waits for its next key, the others compare theirs.
+    private func descendTogether(_ searches: inout InlineArray<16, Search>, _ count: Int, _ keys: RawSpan, _ keyBytes: Int) {
+        for i in 0..<count {
+            let page = searches[i].page
+            (searches[i].low, searches[i].high) = (0, page > 0 ? self.count(page, RecordFinder.branch) : 0)
+            for line in 1..<(RecordFinder.headBytes &+ 2 &* searches[i].high) / RecordFinder.lineBytes &+ 2 {
+                ask(page &+ line &* RecordFinder.lineBytes)
+            }
+        }
+        for i in 0..<count where searches[i].high > 1 { askForNode(searches[i].page, searches[i].high / 2) }
+        var goesOn = true
+        while goesOn {
+            goesOn = false
+            for i in 0..<count where searches[i].high &- searches[i].low > 1 {
+                var search = searches[i]
+                narrow(search.page, search.prefix, keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes), &search.low, &search.high)
+                askForNode(search.page, (search.low &+ search.high) / 2)
+                (searches[i], goesOn) = (search, true)
+            }
+        }
+        for i in 0..<count where searches[i].page > 0 {
+            searches[i].page = child(searches[i].page, searches[i].low)
+            ask(searches[i].page)
+        }
     }
 
     // MARK: Pages, by their offsets in the map; 0 for none
@@ -132,13 +171,17 @@ import MVCC
     /// The number of the child that may have the key.
     private func place(_ page: Int, _ prefix: UInt64, _ key: RawSpan) -> Int {
         var (low, high) = (0, count(page, RecordFinder.branch))
-        // The first child has everything before the second one's key, and no key of its own.
-        while high &- low > 1 {
-            let middle = (low &+ high) / 2
-            guard let node = node(page, middle) else { return high }
-            if compare(page &+ node, prefix, key) <= 0 { low = middle } else { high = middle }
-        }
+        while high &- low > 1 { narrow(page, prefix, key, &low, &high) }
         return low
+    }
+
+    /// Halves the children that may have the key. The first child has everything before the second one's key, and no key of its own.
+    @inline(__always)
+    private func narrow(_ page: Int, _ prefix: UInt64, _ key: RawSpan, _ low: inout Int, _ high: inout Int) {
+        let middle = (low &+ high) / 2
+        // On a damaged page the search ends at any child. If that does not have the key, LMDB looks for it.
+        guard let node = node(page, middle) else { return high = low &+ 1 }
+        if compare(page &+ node, prefix, key) <= 0 { low = middle } else { high = middle }
     }
 
     func child(_ page: Int, _ i: Int) -> Int {
@@ -162,7 +205,17 @@ import MVCC
     /// Large records are few on a page, and each begins on a line of its own.
     private func askForKeys(_ page: Int) {
         let count = count(page, RecordFinder.leaf)
-        for i in 0..<min(count, 4) { if let node = node(page, count <= 4 ? i : count / 4 &* i) { ask(page &+ node) } }
+        for i in 0..<min(count, 4) { askForNode(page, count <= 4 ? i : count / 4 &* i) }
+    }
+
+    /// `i` is less than the page's count. The node is not checked, because that would wait for it; to ask for any address does no harm.
+    private func askForNode(_ page: Int, _ i: Int) { ask(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
+
+    private func askForValue(_ search: Search, lines: Range<Int>) {
+        for line in lines {
+            if line &* RecordFinder.lineBytes > search.valueBytes { return }
+            ask(search.value &+ line &* RecordFinder.lineBytes)
+        }
     }
 
     private func findRecord(_ search: inout Search, _ key: RawSpan) {
@@ -197,6 +250,6 @@ import MVCC
         default: return
         }
         search.valueBytes = count
-        for line in 0..<min(4, count / RecordFinder.lineBytes &+ 1) { ask(search.value &+ line &* RecordFinder.lineBytes) }
+        askForValue(search, lines: 0..<RecordFinder.firstLines)
     }
 }
