@@ -14,6 +14,12 @@ private func client(_ servers: [ScriptedServer], _ change: (inout ClientConfigur
     return try Client(configuration)
 }
 
+/// A client connects to its servers one after the other, and until then it uses those that it has.
+private func untilConnected(_ client: Client, to servers: [ScriptedServer]) async throws {
+    var members = Set<UInt64>()
+    while members.count < servers.count { members.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
+}
+
 private let writing = TxnRequest(success: [RequestOp(request: .requestPut(PutRequest(key: [1])))])
 private let reading = TxnRequest(success: [RequestOp(request: .requestRange(RangeRequest(key: [1])))])
 
@@ -54,6 +60,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         defer { for server in servers { server.stop() } }
         let client = try client(servers)
         defer { client.close() }
+        try await untilConnected(client, to: servers)
         for server in servers { server.plan(RPC.KV.put, [.fail(EtcdError.notSupportedForLearner)]) }
         _ = try await client.kv.put(PutRequest(key: [1]))
         #expect(servers.map { $0.calls(RPC.KV.put) }.sorted() == [1, 2])
@@ -116,9 +123,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         defer { for server in servers { server.stop() } }
         let client = try client(servers)
         defer { client.close() }
-        // Until both are connected.
-        var members = Set<UInt64>()
-        while members.count < 2 { members.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
+        try await untilConnected(client, to: servers)
         servers[0].plan(RPC.KV.range, Array(repeating: .fail(EtcdError.noLeader), count: 10))
         let before = servers[0].calls(RPC.KV.range)
         for _ in 0..<10 {
@@ -134,8 +139,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         defer { for server in servers { server.stop() } }
         let client = try client(servers)
         defer { client.close() }
-        var members = Set<UInt64>()
-        while members.count < 3 { members.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
+        try await untilConnected(client, to: servers)
         for _ in 0..<30 { _ = try await client.kv.put(PutRequest(key: [1])) }
         #expect(servers.map { $0.calls(RPC.KV.put) } == [10, 10, 10])
     }
@@ -147,8 +151,8 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         let client = try client(servers)
         defer { client.close() }
         var answered = Set<UInt64>()
-        // Until all have said how they are, and what the sick one said has arrived.
-        while servers.contains(where: { $0.calls(RPC.Health.watch) == 0 }) || answered.contains(servers[1].memberID) {
+        // Until all have said how they are, what the sick one said has arrived, and both others are in use.
+        while servers.contains(where: { $0.calls(RPC.Health.watch) == 0 }) || answered != [servers[0].memberID, servers[2].memberID] {
             answered = []
             for _ in 0..<6 { answered.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
         }
@@ -176,7 +180,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         defer { for server in servers { server.stop() } }
         let client = try client(servers)
         defer { client.close() }
-        for _ in 0..<20 { _ = try await client.kv.put(PutRequest(key: [1])) }
+        try await untilConnected(client, to: servers)
         let writers = Task {
             var count = 0
             while !Task.isCancelled {
