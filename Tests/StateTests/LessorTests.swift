@@ -19,6 +19,17 @@ import Testing
         return try lessor.grant(LeaseID(id), ttl: ttl, now: now, into: &batch)
     }
 
+    /// No lease may expire meanwhile. Returns how many slices it took.
+    @discardableResult
+    private func catchUp(_ lessor: inout Lessor, now: Nanoseconds = 0) -> Int {
+        var slices = 0
+        while lessor.isBehind {
+            #expect(lessor.takeExpired(now: now, max: 1).isEmpty)
+            slices += 1
+        }
+        return slices
+    }
+
     @Test(arguments: [(10, 100, 2), (10, 500, 8), (50, 100, 8), (5, 100, 1), (11, 100, 2)])
     func `the smallest TTL comes from raft's timing`(ticks: Int, heartbeatMilliseconds: Int64, expected: Int64) {
         #expect(Lessor.Settings.minimumTTL(electionTicks: ticks, heartbeat: heartbeatMilliseconds * .millisecond) == expected)
@@ -125,6 +136,7 @@ import Testing
         var lessor = Lessor(Lessor.Settings())
         for id in 1...5000 as ClosedRange<Int64> { _ = try grant(&lessor, id, id <= 4000 ? 60 : 100) }
         lessor.promote(now: 0)
+        catchUp(&lessor)
         var ends: [Nanoseconds] = []
         var now: Nanoseconds = 60 * .second
         while ends.count < 5000 {
@@ -146,6 +158,63 @@ import Testing
         }
         // The late ones were not held up by the early ones.
         #expect(ends[4999] <= 104 * .second)
+    }
+
+    @Test func `many leases are taken over in slices, and are served meanwhile`() throws {
+        var lessor = leader()
+        var batch = StoreBatch(number: 1)
+        for id in 1...5000 as ClosedRange<Int64> { _ = try grant(&lessor, id, 60) }
+        lessor.demote()
+        let start = 1000 * Nanoseconds.second
+        lessor.promote(now: start)
+        // The deadlines of the leadership before have long passed.
+        #expect(lessor.timeToLive(LeaseID(5000), now: start)?.remaining == 61)
+        #expect(lessor.renew(LeaseID(4999), now: start) == .renewed(ttl: 60, clearCheckpoint: false))
+        // One that is listed already and one that is not make room for new ones.
+        for (old, new) in [(1, 6001), (4998, 6002)] as [(Int64, Int64)] {
+            lessor.remove(LeaseID(old), into: &batch)
+            _ = try grant(&lessor, new, 10, now: start)
+        }
+        #expect(lessor.listing.ids.prefix(4).map(\.rawValue) == [6001, 6002, 4999, 2])
+        #expect(catchUp(&lessor, now: start) >= 5000 / LeaseTakeover.stepLeases)
+
+        var ends: [Int64: Int64] = [:]
+        for half in 0...140 as ClosedRange<Int64> {
+            for id in lessor.takeExpired(now: start + half * 500 * .millisecond, max: 1000) {
+                #expect(ends.updateValue(half / 2, forKey: id.rawValue) == nil, "lease \(id) is scheduled once")
+                lessor.remove(id, into: &batch)
+            }
+        }
+        #expect(lessor.count == 0)
+        #expect([6001, 6002, 4999].map { ends.removeValue(forKey: $0) } == [10, 10, 60])
+        #expect(ends.values.min() == 61)
+    }
+
+    @Test func `leases that were renewed together are passed in slices, and an expired one behind them is found`() throws {
+        var lessor = leader()
+        for id in 1...5000 as ClosedRange<Int64> {
+            _ = try grant(&lessor, id, 10)
+            _ = lessor.renew(LeaseID(id), now: 9 * .second)
+        }
+        _ = try grant(&lessor, 5001, 11)
+        var calls = [lessor.takeExpired(now: 11 * .second, max: 64)]
+        while lessor.isBehind { calls.append(lessor.takeExpired(now: 11 * .second, max: 64)) }
+        #expect(calls.count > 5000 / Lessor.passedMax)
+        #expect(calls.flatMap { $0 } == [LeaseID(5001)])
+    }
+
+    @Test func `a leadership that ends during its takeover leaves nothing to the next`() throws {
+        var lessor = Lessor(Lessor.Settings())
+        for id in 1...700 as ClosedRange<Int64> { _ = try grant(&lessor, id, 60) }
+        lessor.promote(now: 0)
+        for _ in 0..<2 { #expect(lessor.takeExpired(now: 0, max: 1).isEmpty) }
+        #expect(lessor.isBehind)
+        lessor.demote()
+        #expect(!lessor.isBehind)
+        lessor.promote(now: 100 * .second)
+        catchUp(&lessor, now: 160 * .second)
+        let ended = [161, 162].flatMap { lessor.takeExpired(now: $0 * .second, max: 1000) }
+        #expect(ended.map(\.rawValue).sorted() == Array(1...700))
     }
 
     @Test func `checkpoints: who is due, once per interval, at most a thousand`() throws {

@@ -52,7 +52,6 @@ struct ExpiryQueue {
     private var heap = PagedList<Entry>()
 
     var count: Int { heap.count }
-    var earliest: Nanoseconds? { heap.first?.time }
 
     mutating func removeAll() { heap = PagedList() }
 
@@ -75,13 +74,6 @@ struct ExpiryQueue {
             sink(0)
         }
         return first
-    }
-
-    /// Replaces the whole content in linear time.
-    mutating func rebuild(_ entries: [Entry]) {
-        removeAll()
-        for entry in entries { heap.append(entry) }
-        for i in stride(from: heap.count / 2 - 1, through: 0, by: -1) { sink(i) }
     }
 
     private mutating func sink(_ start: Int) {

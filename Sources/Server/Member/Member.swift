@@ -135,6 +135,7 @@ package final class Member {
 
     /// The last heartbeat, in monotonic nanoseconds.
     var lastTick: UInt64 = 0
+    private var isExpiringLeases = false
     var lateHeartbeatTold: UInt64 = 0
     var lastBreath: UInt64 = 0
     var lastSignOfLife: UInt64 = 0
@@ -432,7 +433,7 @@ package final class Member {
         noteDowngrade()
         core.proposals.expire(before: now - min(now, settings.requestTimeout))
         expireReads(now)
-        for lease in core.takeExpiredLeases(max: 64) { revoke(expired: lease) }
+        if !isExpiringLeases { expireLeases() }
         checkpointLeases()
         loop.schedule(after: settings.heartbeat) { [weak self] in self?.tick() }
     }
@@ -453,6 +454,19 @@ package final class Member {
             return EtcdError.timeoutDueToConnectionLost
         }
         return EtcdError.timeout
+    }
+
+    /// With very many leases this goes on after each turn, a slice at a time.
+    private func expireLeases() {
+        guard !isStopped else { return }
+        for lease in core.takeExpiredLeases(max: 64) { revoke(expired: lease) }
+        isExpiringLeases = leadsForSure && state.lessor.isBehind
+        guard isExpiringLeases else { return }
+        loop.afterTurn { [weak self] in
+            self?.expireLeases()
+            // Revocations are proposed in a turn.
+            self?.loop.turnAgain()
+        }
     }
 
     private func revoke(expired lease: LeaseID) {

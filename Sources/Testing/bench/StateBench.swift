@@ -89,7 +89,10 @@ enum StateBench {
                 guard state.lessor.takeExpired(now: 11 * .second + Int64(i), max: 16).isEmpty else { fatalError("too early") }
             }
         }
-        MVCCBench.measure("promotion, a lease", count) { state.lessor.promote(now: 20 * .second) }
+        MVCCBench.measure("promotion, a lease", count) {
+            state.lessor.promote(now: 20 * .second)
+            while state.lessor.isBehind { _ = state.lessor.takeExpired(now: 20 * .second, max: 16) }
+        }
     }
 
     private static func permissions(

@@ -6,10 +6,13 @@ import GRPC
 
 package struct LeaseListing: Sendable {
     let records: PagedList<Lessor.Record>
+    let leadership: Leadership?
 
     /// Sorted by remaining time on the leader, and by id on other members, where no lease has an end.
     package var ids: [LeaseID] {
-        records.compactMap { $0.isLive ? ($0.deadline, $0.id) : nil }.sorted { $0 < $1 }.map { LeaseID($0.1) }
+        records.compactMap { $0.isLive ? (leadership?.deadline(of: $0) ?? .distantFuture, $0.id) : nil }.sorted { $0 < $1 }.map {
+            LeaseID($0.1)
+        }
     }
 
     /// To list leases reveals that they exist, so the caller must be allowed to read the keys of all of them. `readable`: nil for all.

@@ -10,7 +10,8 @@
 //                    demote                +------+ renew: deadline := now + TTL; a dictionary look-up and a store
 //
 // Costs: a grant takes O(log n), a renewal O(1) (the heap is lazy, see ExpiryQueue), an expired lease O(log n). Leases that are not
-// due cost nothing per tick. A lease takes about 100 bytes beside its keys.
+// due cost nothing per tick. A lease takes about 100 bytes beside its keys. A change of the leader costs nothing at once; the new one
+// goes through its leases in slices (`LeaseTakeover`).
 
 import Foundations
 import GRPC
@@ -62,13 +63,17 @@ package struct Lessor {
     /// After a promotion at most this many leases may end within any second.
     package static let expirationsPerSecondMax = 750
 
+    /// How many outdated entries of a queue one call passes. Leases that were granted together come up together, renewed or not.
+    static let passedMax = 512
+
     struct Record: Sendable {
         var id: Int64
         var ttl: Int64
         /// The remaining seconds at the last checkpoint; 0 for the full time to live.
         var remainingTTL: Int64
-        /// `distantFuture` unless this member is the leader.
-        var deadline: Nanoseconds
+        /// This and `isCheckpointScheduled` are valid only during the leadership with the number `leadership`.
+        var deadline = Nanoseconds.distantFuture
+        var leadership: UInt32 = 0
         /// The number of leases that have used this slot, which identifies outdated queue entries.
         var generation: UInt32
         var isLive: Bool
@@ -97,8 +102,13 @@ package struct Lessor {
 
     package private(set) var counts = Counts()
     package let settings: Settings
-    package private(set) var isLeader = false
+    package var isLeader: Bool { leadership != nil }
+    /// Whether `takeExpired` has left work for its next call, which should then follow soon.
+    package var isBehind: Bool { takeover != nil || hasMoreToPass }
 
+    private var leadership: Leadership?
+    private var leaderships: UInt32 = 0
+    private var takeover: LeaseTakeover?
     private var slots = GrowingTable<Int64, UInt32>()
     private var records = PagedList<Record>()
     private var free = PagedList<UInt32>()
@@ -109,6 +119,7 @@ package struct Lessor {
     private var checkpointTimes = ExpiryQueue()
     private var intervalStart: Nanoseconds = .min
     private var takenInInterval = 0
+    private var hasMoreToPass = false
 
     package init(_ settings: Settings) { self.settings = settings }
 
@@ -123,9 +134,8 @@ package struct Lessor {
         guard slots[id.rawValue] == nil else { throw EtcdError.leaseExists }
         let effective = max(ttl, settings.minimumTTL)
         counts.granted(ttl: effective)
-        let deadline = isLeader ? now.adding(seconds: effective) : .distantFuture
-        let slot = insert(id.rawValue, ttl: effective, remainingTTL: 0, deadline: deadline)
-        if isLeader { schedule(slot, now: now) }
+        let slot = insert(id.rawValue, ttl: effective, remainingTTL: 0)
+        if isLeader { schedule(slot, until: now.adding(seconds: effective), now: now) }
         persist(slot, into: &batch)
         return effective
     }
@@ -176,7 +186,7 @@ package struct Lessor {
         let i = Int(slot)
         records[i].remainingTTL = remainingTTL
         if settings.persistCheckpoints { persist(slot, into: &batch) }
-        if isLeader { scheduleCheckpoint(slot, now: now) }
+        if leadership?.hasScheduled(records[i]) == true { scheduleCheckpoint(slot, now: now) }
     }
 
     // MARK: queries
@@ -189,19 +199,21 @@ package struct Lessor {
     package func timeToLive(_ id: LeaseID, now: Nanoseconds) -> (granted: Int64, remaining: Int64?)? {
         guard let slot = slots[id.rawValue] else { return nil }
         let record = records[Int(slot)]
-        guard isLeader else { return (record.ttl, nil) }
-        return (record.ttl, max(0, record.deadline - now) / .second)
+        guard let leadership else { return (record.ttl, nil) }
+        return (record.ttl, max(0, leadership.deadline(of: record) - now) / .second)
     }
 
-    package var listing: LeaseListing { LeaseListing(records: records) }
+    package var listing: LeaseListing { LeaseListing(records: records, leadership: leadership) }
 
     // MARK: the leader's clock
 
     /// Renews a lease for a client. This is not replicated.
     package mutating func renew(_ id: LeaseID, now: Nanoseconds) -> Renewal {
-        guard isLeader else { return .notLeader }
+        guard let leadership else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
+        // Nobody can have proposed to revoke a lease that is not taken over yet.
+        if !leadership.hasScheduled(records[i]) { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
         guard records[i].deadline > now else { return .expiring }
         let clear = settings.checkpoints && records[i].remainingTTL > 0
         // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
@@ -215,62 +227,45 @@ package struct Lessor {
     /// Called when this member has become the leader and has applied the first entry of its term. Every lease starts again with its
     /// remaining or full time plus an election timeout. Leases that would end together are spread out.
     package mutating func promote(now: Nanoseconds) {
-        isLeader = true
+        demote()
+        leaderships += 1
+        leadership = Leadership(number: leaderships, start: now.adding(settings.electionTimeout))
+        takeover = LeaseTakeover(slots: records.count)
         takenInInterval = 0
         intervalStart = .min
-        var live: [UInt32] = []
-        for i in records.indices where records[i].isLive {
-            let seconds = records[i].remainingTTL > 0 ? records[i].remainingTTL : records[i].ttl
-            records[i].deadline = now.adding(seconds: seconds).adding(settings.electionTimeout)
-            live.append(UInt32(i))
-        }
-        live.sort {
-            let (a, b) = (records[Int($0)], records[Int($1)])
-            return (a.deadline, a.id) < (b.deadline, b.id)
-        }
-        // Of any `expirationsPerSecondMax + 1` leases in a row, the last ends at least a second after the first. Revoking a hundred
-        // thousand leases at once would stall a cluster that has just lost its leader.
-        let stride = Lessor.expirationsPerSecondMax
-        for position in live.indices.dropFirst(stride) {
-            let earliest = records[Int(live[position - stride])].deadline.adding(.second)
-            let i = Int(live[position])
-            records[i].deadline = max(records[i].deadline, earliest)
-        }
-        deadlines.rebuild(live.map { entry($0, at: records[Int($0)].deadline) })
-        checkpointTimes.removeAll()
-        for i in records.indices { records[i].isCheckpointScheduled = false }
-        for slot in live { scheduleCheckpoint(slot, now: now) }
+        goOnTakingOver(now: now)
+    }
+
+    /// Does a fraction of a millisecond of work. Only leases that were taken over expire.
+    private mutating func goOnTakingOver(now: Nanoseconds) {
+        guard let leadership, var going = takeover.take() else { return }
+        for (slot, deadline) in going.step(records, leadership) { schedule(slot, until: deadline, now: now) }
+        if !going.isFinished { takeover = going }
     }
 
     /// Called when this member is no longer the leader. Nothing expires here any more.
     package mutating func demote() {
-        isLeader = false
+        (leadership, takeover, hasMoreToPass) = (nil, nil, false)
         deadlines.removeAll()
         checkpointTimes.removeAll()
-        for i in records.indices {
-            records[i].deadline = .distantFuture
-            records[i].isCheckpointScheduled = false
-        }
-    }
-
-    /// The next time at which `takeExpired` or `takeCheckpoints` may return something; nil for never.
-    package var nextDeadline: Nanoseconds? {
-        switch (deadlines.earliest, checkpointTimes.earliest) {
-        case (let a?, let b?): min(a, b)
-        case (let a, let b): a ?? b
-        }
     }
 
     /// Returns up to `max` leases to revoke now. A lease that is not removed is returned again after `revokeRetry`. The rate is
     /// limited across all calls.
     package mutating func takeExpired(now: Nanoseconds, max: Int) -> [LeaseID] {
         guard isLeader, max > 0 else { return [] }
+        goOnTakingOver(now: now)
         if intervalStart == .min || now - intervalStart >= Lessor.expiryInterval {
             intervalStart = now
             takenInInterval = 0
         }
         var expired: [LeaseID] = []
-        while expired.count < max, takenInInterval < Lessor.expiredPerIntervalMax, let due = deadlines.popDue(now) {
+        var popped = 0
+        hasMoreToPass = false
+        while expired.count < max, takenInInterval < Lessor.expiredPerIntervalMax {
+            hasMoreToPass = popped - expired.count == Lessor.passedMax
+            guard !hasMoreToPass, let due = deadlines.popDue(now) else { break }
+            popped += 1
             let i = Int(due.slot)
             guard records[i].isLive, records[i].generation == due.generation else { continue }
             if records[i].deadline > now {
@@ -288,7 +283,9 @@ package struct Lessor {
     package mutating func takeCheckpoints(now: Nanoseconds) -> [(id: LeaseID, remainingTTL: Int64)] {
         guard isLeader, settings.checkpoints else { return [] }
         var due: [(id: LeaseID, remainingTTL: Int64)] = []
-        while due.count < Lessor.checkpointBatchMax, let entry = checkpointTimes.popDue(now) {
+        var popped = 0
+        while due.count < Lessor.checkpointBatchMax, popped - due.count < Lessor.passedMax, let entry = checkpointTimes.popDue(now) {
+            popped += 1
             let i = Int(entry.slot)
             guard records[i].isLive, records[i].generation == entry.generation else { continue }
             records[i].isCheckpointScheduled = false
@@ -313,7 +310,7 @@ package struct Lessor {
                 return false
             }
             let ttl = max(stored.ttl, settings.minimumTTL)
-            _ = insert(stored.id, ttl: ttl, remainingTTL: stored.remainingTTL, deadline: .distantFuture)
+            _ = insert(stored.id, ttl: ttl, remainingTTL: stored.remainingTTL)
             return true
         }
         if let failure { throw failure }
@@ -321,18 +318,15 @@ package struct Lessor {
 
     // MARK: private
 
-    private mutating func insert(_ id: Int64, ttl: Int64, remainingTTL: Int64, deadline: Nanoseconds) -> UInt32 {
+    private mutating func insert(_ id: Int64, ttl: Int64, remainingTTL: Int64) -> UInt32 {
         let slot: UInt32
         if let reused = free.popLast() {
             slot = reused
             let generation = records[Int(reused)].generation
-            records[Int(reused)] = Record(
-                id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: generation, isLive: true)
+            records[Int(reused)] = Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: generation, isLive: true)
         } else {
             slot = UInt32(records.count)
-            records.append(
-                Record(
-                    id: id, ttl: ttl, remainingTTL: remainingTTL, deadline: deadline, generation: 0, isLive: true))
+            records.append(Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: 0, isLive: true))
         }
         slots.set(id, slot)
         return slot
@@ -342,8 +336,13 @@ package struct Lessor {
         ExpiryQueue.Entry(time: time, slot: slot, generation: records[Int(slot)].generation)
     }
 
-    private mutating func schedule(_ slot: UInt32, now: Nanoseconds) {
-        deadlines.push(entry(slot, at: records[Int(slot)].deadline))
+    /// Gives a lease its first deadline of this leadership.
+    private mutating func schedule(_ slot: UInt32, until deadline: Nanoseconds, now: Nanoseconds) {
+        let i = Int(slot)
+        records[i].deadline = deadline
+        records[i].leadership = leaderships
+        records[i].isCheckpointScheduled = false
+        deadlines.push(entry(slot, at: deadline))
         scheduleCheckpoint(slot, now: now)
     }
 
