@@ -41,6 +41,8 @@ final class KeyIndex {
     private var pathChild = [Int](repeating: 0, count: 12)
     /// False when the tree has changed its form since then.
     private var hasPath = false
+    /// Nobody reads it. Without it the compiler would drop the loads of `warm`.
+    var warmth: UInt64 = 0
 
     private static let fanout = KeyNodes.fanout
     private static let leafBytes = KeyNodes.bytes
@@ -116,6 +118,8 @@ final class KeyIndex {
         fileprivate var end: Position
         /// The leaf to which `deleteLast` has descended.
         fileprivate var descended: Ref = 0
+        /// The leaf whose entries `warm` has loaded.
+        fileprivate var warmed: Ref = 0
     }
 
     /// Iterates over all keys from `from` on, and below `to` unless `isOpen` is true.
@@ -161,6 +165,21 @@ final class KeyIndex {
             }
             if !advance(&scan) { return 0 }
         }
+    }
+
+    /// For long iterations: loads the next entries of the leaf into the processor's cache. Keys that were written at different times lie
+    /// far apart. In a tight loop the processor waits for a dozen of them at once, and between other work for each by itself.
+    @inline(__always)
+    func warm(_ scan: inout Scan) {
+        guard scan.warmed != scan.position.leaf else { return }
+        scan.warmed = scan.position.leaf
+        warm(scan.position)
+    }
+
+    private func warm(_ from: Position) {
+        var sum: UInt64 = 0
+        for slot in stride(from: from.slot, to: nodes.count(from.leaf), by: 1) { sum &+= arena.load64(entry(from.leaf, slot), 8) }
+        warmth = sum
     }
 
     /// Takes the last entry off an iteration, or returns 0.

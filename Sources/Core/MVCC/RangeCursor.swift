@@ -110,6 +110,7 @@ package struct RangeCursor {
             if remaining == 0 && total != nil && (!filters || more) { return nil }
             let ref = !ascends ? index.previous(&scan) : isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return nil }
+            if ascends { index.warm(&scan) }
             steps += 1
             var goesOn = true
             if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
