@@ -71,6 +71,24 @@ import Wire
         #expect(steps { compares.step(store, budget: 10_000) } >= Self.keys / 2)
     }
 
+    @Test(arguments: [true, false])
+    func `a watcher's previous pairs are left for later only if they are on the disk`(isCold: Bool) throws {
+        let (hub, sink) = (WatchHub(seed: 1), TestSink())
+        sink.room[9] = .max
+        var request = WatcherRequest()
+        (request.key, request.end, request.previousPairs) = (first, end, true)
+        _ = try hub.create(request, on: hub.open(tag: 9), store)
+        let last = Self.key(100)
+        store.beginWrite()
+        #expect(store.deleteRange(first.rawSpan, last.rawSpan) == 100)
+        store.endWrite()
+        store.breather.lookAtDisk = { isCold }
+        hub.notify(store, sink)
+        #expect(hub.isTelling == isCold)
+        while hub.isTelling { hub.tellMore(store, sink) }
+        #expect(hub.eventsDelivered == 100)
+    }
+
     @Test func `hashes and history are read in small steps`() throws {
         var job = try store.beginHash(0)
         #expect(try steps { try store.hashStep(&job, budget: 10_000) != nil } >= 2 * Self.keys / 10)

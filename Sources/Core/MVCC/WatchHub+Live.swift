@@ -2,7 +2,7 @@
 // want the same. What is more than a slice of work becomes `News`, and the owner serves others in between:
 //
 //     very many watchers                       the first are told at once, the others by `tellMore`
-//     very many changes, or large old pairs    `tellMore` finds out who is concerned, and tells them where their events are
+//     very many changes, large or cold pairs   `tellMore` finds out who is concerned, and tells them where their events are
 
 import Foundations
 
@@ -67,7 +67,8 @@ extension WatchHub {
         if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
     }
 
-    /// Lists who wants which change, by watcher. False when that, or the events, would be more than a slice of work.
+    /// Lists who wants which change, by watcher. False when that, or the events, would be more than a slice of work, as they are when
+    /// previous pairs have to come from the disk.
     private func findHits(_ store: KeyValueStore, _ main: Int64) -> Bool {
         hits.removeAll(keepingCapacity: true)
         let isOne = store.changes.count == 1
@@ -82,7 +83,9 @@ extension WatchHub {
                 hits.append((number, Int32(i)))
                 wanted.formUnion(watchers[Int(number)].options)
             }
-            if !isOne, wanted.contains(.previousPairs) { store.withChange(change) { key, _ in weight += store.previousWeight(key, main) } }
+            guard !isOne, wanted.contains(.previousPairs) else { continue }
+            store.withChange(change) { key, _ in weight += store.lookAtPrevious(key, main) }
+            if store.breather.hasWaitedForDisk() { return false }
         }
         if !isOne { hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change } }
         return true

@@ -407,4 +407,12 @@ extension KeyValueStore {
     func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
         index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
     }
+
+    /// The same by a look at the pair itself, which shows the breather whether it is in memory.
+    func lookAtPrevious(_ key: RawSpan, _ main: Int64) -> Int {
+        guard let version = index.version(of: key, at: main - 1) else { return 0 }
+        var bytes = 0
+        withStored(version.revision) { bytes = $0.byteCount }
+        return 256 + WatchHub.weight(FieldWriter.bytesCount(bytes))
+    }
 }
