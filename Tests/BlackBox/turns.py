@@ -21,7 +21,7 @@ from websocket import TEXT, Socket
 VALUE = bytes(range(250)) * 2
 ALL = dict(key=b"k/", range_end=b"k0")
 ALL_JSON = {name: base64.b64encode(value).decode() for name, value in ALL.items()}
-DESCEND, MOD, BY_VALUE = 2, 3, 4
+DESCEND, VERSION, MOD, BY_VALUE = 2, 1, 3, 4
 EXIST = dict(ALL, result=1, target=0, version=0)
 # No turn should read or delete more keys.
 KEYS_IN_A_TURN = 10_000
@@ -216,15 +216,34 @@ def from_the_disk(stage):
         # Neighbours in an answer are far apart in the store.
         puts = [{"request_put": dict(key=key(i * 7919 % keys), value=VALUE)} for i in range(start, start + 125)]
         node.call("KV/Txn", success=puts)
-    out_of_the_cache(node)
-    before = waits_for_disk(node)
-    page = node.call("KV/Range", seconds=120, limit=1000, **ALL)
-    own, every = (after - earlier for after, earlier in zip(waits_for_disk(node), before))
-    expect([pair.key for pair in page.kvs] == [key(i) for i in range(1000)] and page.more and page.count == keys, "another page")
-    expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
+    wanted, said = [key(i) for i in range(1000)], []
+
+    def page():
+        answer = node.call("KV/Range", seconds=120, limit=1000, **ALL)
+        return [pair.key for pair in answer.kvs], answer.more, answer.count
+
+    def in_json():
+        answer = json.load(post(node, "kv/range", limit=1000, **ALL_JSON))
+        return [base64.b64decode(pair["key"]) for pair in answer["kvs"]], answer["more"], int(answer["count"])
+
+    def streamed(**fields):
+        request = node.type("KV/RangeStream")(limit=1000, **fields, **ALL)
+        parts = [answer.range_response for answer in node.stream("KV/RangeStream", iter([request]), seconds=120)]
+        return sorted(pair.key for part in parts for pair in part.kvs), parts[-1].more, parts[-1].count
+
+    # All keys have the same version, so that order is the one of the keys. But such a stream is one message.
+    for what, ask in (("page", page), ("JSON", in_json), ("stream", streamed), ("sorted stream", lambda: streamed(sort_target=VERSION))):
+        out_of_the_cache(node)
+        before = waits_for_disk(node)
+        answer = ask()
+        own, every = (after - earlier for after, earlier in zip(waits_for_disk(node), before))
+        expect(answer == (wanted, True, keys), "%s: another answer" % what)
+        expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
+        said.append((own, "%s %d times of %d" % (what, own, every)))
+    told = "the member's thread waited for the disk: " + ", ".join(text for _, text in said)
     # Two pairs, and the branches above them.
-    expect(own <= 20, "the member's thread waited for the disk %d times of %d" % (own, every))
-    return "the member's thread waited for the disk %d times of %d" % (own, every)
+    expect(max(said)[0] <= 20, told)
+    return told
 
 
 if __name__ == "__main__":

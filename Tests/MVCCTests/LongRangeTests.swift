@@ -39,7 +39,7 @@ extension StoreRun {
         let rest = AnswerRest(cursor)
         let start = bytes
         while !cursor.isFinished {
-            _ = try store.read(&cursor, weightMax: Int.random(in: 1...20_000, using: &random), into: &bytes)
+            try store.read(&cursor, weightMax: Int.random(in: 1...20_000, using: &random), into: &bytes)
             liveOn()
         }
         #expect(bytes == whole, comment)
@@ -182,7 +182,7 @@ extension StoreRun {
         #expect(store.operations.compacted == 50)
 
         var bytes: [UInt8] = []
-        while cursor?.isFinished == false { _ = try store.read(&cursor!, weightMax: 1_000, into: &bytes) }
+        while cursor?.isFinished == false { try store.read(&cursor!, weightMax: 1_000, into: &bytes) }
         #expect(bytes == whole)
         options.revision = before
         #expect(throws: KeyValueError.compacted) { try store.openRange(all.rawSpan, end.rawSpan, options) }

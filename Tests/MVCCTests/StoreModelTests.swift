@@ -312,7 +312,7 @@ struct StoreRun {
         var cursor = try store.openRange(key.rawSpan, end.rawSpan, options)
         var bytes: [UInt8] = []
         while !cursor.isFinished {
-            _ = try store.read(&cursor, keysMax: Int.random(in: 1...4, using: &random), weightMax: 1_000, into: &bytes)
+            try store.read(&cursor, keysMax: Int.random(in: 1...4, using: &random), weightMax: 1_000, into: &bytes)
             if writes, random.chance(1, in: 3) { write() }
             if writes, random.chance(1, in: 30) { compact() }
         }

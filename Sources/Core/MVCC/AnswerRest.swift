@@ -129,7 +129,7 @@ package final class AnswerRest {
     // MARK: Reading
 
     /// Finds the next piece. This object must live until it is read.
-    package func find(_ store: KeyValueStore, weightMax: Int) throws(KeyValueError) -> FoundPairs {
+    package func find(_ store: KeyValueStore, weightMax: Int, keysMax: Int = .max) throws(KeyValueError) -> FoundPairs {
         let before = texts()
         guard next < parts.count, case .range(var cursor, let tag) = parts[next] else {
             var pairs = FoundPairs()
@@ -140,7 +140,7 @@ package final class AnswerRest {
             }
             return pairs
         }
-        var pairs = try store.find(&cursor, field: tag ?? FoundPairs.rangeTag, after: before, weightMax: weightMax)
+        var pairs = try store.find(&cursor, field: tag ?? FoundPairs.rangeTag, after: before, weightMax: weightMax, keysMax: keysMax)
         parts[next] = .range(cursor, tag: tag)
         if cursor.isFinished {
             next += 1
@@ -160,12 +160,4 @@ package final class AnswerRest {
 
     /// So many bytes of it were sent.
     package func sent(_ bytes: Int) { bytesLeft -= bytes }
-
-    /// Appends the next piece. True when it was the last one.
-    package func next(_ store: KeyValueStore, weightMax: Int, into output: inout [UInt8]) throws(KeyValueError) -> Bool {
-        let start = output.count
-        try find(store, weightMax: weightMax).read(store.view, into: &output)
-        sent(output.count - start)
-        return isFinished
-    }
 }

@@ -1,5 +1,5 @@
 // Pairs of an answer that were found in the index, and are still to be read from the store. To find them takes a small part of the time
-// that reading takes, and needs the member's thread. Any thread may read them (`Server/ClientAPI/LargeAnswer`).
+// that reading takes, and needs the member's thread. Any thread may read them (`Server/ClientAPI/AnswerPieces`).
 //
 //     find(&cursor) -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the answer
 
@@ -79,15 +79,17 @@ package struct FoundPairs: Sendable {
 }
 
 extension KeyValueStore {
-    /// Finds the next pairs until `weightMax` is reached. Call this until the cursor is finished. It must live until the pairs are read,
-    /// because it keeps compactions from them.
-    func find(_ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int) throws(KeyValueError) -> FoundPairs {
+    /// Finds the next pairs, at most `keysMax` and until `weightMax` is reached. There may be none while deleted keys are skipped. Call
+    /// this until the cursor is finished. It must live until the pairs are read, because it keeps compactions from them.
+    func find(
+        _ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
+    ) throws(KeyValueError) -> FoundPairs {
         try cursor.check(self)
         let options = cursor.options
         var pairs = FoundPairs(options, field: tag)
         pairs.addReady(text)
         let firstPending = firstPending
-        var weightLeft = weightMax
+        var (weightLeft, keysLeft) = (weightMax, keysMax)
         cursor.advance(self, stepsMax: 10_000) { version in
             if version.revision >= firstPending {
                 withStored(version.revision) { pairs.add(stored: $0) }
@@ -95,7 +97,8 @@ extension KeyValueStore {
                 pairs.add(version)
             }
             weightLeft -= options.weight(version)
-            return weightLeft > 0
+            keysLeft -= 1
+            return weightLeft > 0 && keysLeft > 0
         }
         return pairs
     }

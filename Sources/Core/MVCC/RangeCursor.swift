@@ -3,7 +3,7 @@
 //
 //     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
 //     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
-//     read(&cursor) until finished  -> the pairs
+//     find(&cursor) until finished  -> the pairs (`FoundPairs`)
 //
 // In the order of keys, either way and with or without filters, a cursor consists of one key, so its size does not depend on the length of
 // the answer. An answer in another order has to be found first (`RangeSearch`), and without a small limit needs 24 bytes for each pair.
@@ -208,25 +208,5 @@ extension KeyValueStore {
             return left > 0 && !breather.hasWaitedForDisk()
         }
         bytes += sum
-    }
-
-    /// Appends the next pairs, at most `keysMax` and until `weightMax` is reached, and returns their number. Call this until the
-    /// cursor is finished. A piece may be empty while deleted keys are skipped.
-    package func read(
-        _ cursor: inout RangeCursor, keysMax: Int = .max, weightMax: Int, field tag: UInt8 = 0x12, into bytes: inout [UInt8]
-    ) throws(KeyValueError) -> Int {
-        try cursor.check(self)
-        let options = cursor.options
-        var pairs = Gathering(self, options, tag)
-        var count = 0
-        var weightLeft = weightMax
-        cursor.advance(self, stepsMax: 10_000) { version in
-            let hasWaited = pairs.add(version, self, &bytes)
-            count += 1
-            weightLeft -= options.weight(version)
-            return weightLeft > 0 && count < keysMax && !hasWaited
-        }
-        pairs.finish(self, &bytes)
-        return count
     }
 }

@@ -13,7 +13,7 @@ final class AnswerInParts: LongRead {
     private let outlet: any StreamOutlet
     /// Nil once it is sent.
     private var beginning: Bytes?
-    private var rest: AnswerRest?
+    private var pieces: AnswerPieces?
     private var waitsForRoom = false
     /// Called when everything was sent, or with the reason why it cannot be.
     private let done: (GRPCStatus) -> Void
@@ -22,44 +22,43 @@ final class AnswerInParts: LongRead {
         self.api = api
         self.outlet = outlet
         self.beginning = beginning
-        self.rest = rest
         self.done = done
+        pieces = AnswerPieces(api, rest, for: self)
         api.longReads.begin(self)
     }
 
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
-    var revision: Int64? { rest?.revision }
+    var revision: Int64? { pieces?.rest.revision }
 
     func goOn() -> Bool {
-        guard let rest else { return false }
+        guard let pieces else { return false }
         if outlet.queuedBytes > Self.queuedMax {
             waitsForRoom = true
             outlet.notifyWritable()
             return false
         }
         do throws(GRPCStatus) {
-            if let beginning { try announce(beginning, rest) } else { try sendPiece(rest) }
-            if rest.isFinished { done(.ok) }
+            if let beginning {
+                try announce(beginning, pieces)
+            } else {
+                guard let piece = try pieces.next(weightMax: min(outlet.pieceBytes, api.longReads.pieceWeight)) else { return false }
+                if !piece.isEmpty { outlet.sendRest(piece.rawSpan) }
+            }
+            if pieces.isFinished { done(.ok) }
         } catch { done(error) }
-        return self.rest != nil
+        return self.pieces != nil
     }
 
-    private func announce(_ beginning: Bytes, _ rest: AnswerRest) throws(GRPCStatus) {
-        do throws(KeyValueError) { guard try rest.measure(api.state.kv) else { return } } catch { throw GRPCStatus(error) }
+    private func announce(_ beginning: Bytes, _ pieces: AnswerPieces) throws(GRPCStatus) {
+        guard try pieces.measure() else { return }
+        let rest = pieces.rest
         var head: Bytes = []
         head.appendWireHeader(1, length: beginning.count + rest.bytesLeft)
         let size = head.count + beginning.count + rest.bytesLeft
         guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
         self.beginning = nil
         outlet.begin(rest: rest.bytesLeft) { $0 += head + beginning }
-    }
-
-    private func sendPiece(_ rest: AnswerRest) throws(GRPCStatus) {
-        var piece: Bytes = []
-        let weight = min(outlet.pieceBytes, api.longReads.pieceWeight)
-        do throws(KeyValueError) { _ = try rest.next(api.state.kv, weightMax: weight, into: &piece) } catch { throw GRPCStatus(error) }
-        if !piece.isEmpty { outlet.sendRest(piece.rawSpan) }
     }
 
     func writable() {
@@ -72,7 +71,7 @@ final class AnswerInParts: LongRead {
 
     /// The owner calls this when the stream is over, for whatever reason.
     func cancel() {
-        rest = nil
+        pieces = nil
         api.longReads.end(self)
     }
 }

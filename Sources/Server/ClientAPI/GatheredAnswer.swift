@@ -8,37 +8,42 @@ import MVCC
 final class GatheredAnswer: LongRead {
     private unowned let api: ClientAPI
     private let reply: Reply
-    private let rest: AnswerRest
+    /// Nil at the end.
+    private var pieces: AnswerPieces?
     private var isMeasured = false
     private var bytes: Bytes
 
     var connection: Int32 { -1 }
     var queuedBytes: Int { bytes.count }
-    var revision: Int64? { rest.revision }
+    var revision: Int64? { pieces?.rest.revision }
 
     /// `beginning`: what was made already.
     init(_ api: ClientAPI, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
         self.api = api
         self.reply = reply
-        self.rest = rest
         bytes = beginning
+        pieces = AnswerPieces(api, rest, for: self)
     }
 
     func goOn() -> Bool {
-        do throws(KeyValueError) {
+        guard let pieces else { return false }
+        do throws(GRPCStatus) {
             if !isMeasured {
-                isMeasured = try rest.measure(api.state.kv)
+                isMeasured = try pieces.measure()
                 return true
             }
-            guard try rest.next(api.state.kv, weightMax: api.longReads.pieceWeight, into: &bytes) else { return true }
+            guard let piece = try pieces.next(weightMax: api.longReads.pieceWeight) else { return false }
+            bytes += piece
+            guard pieces.isFinished else { return true }
             end(.success(bytes))
-        } catch { end(.failure(GRPCStatus(error))) }
+        } catch { end(.failure(error)) }
         return false
     }
 
     func giveUp() { end(.failure(EtcdError.readTooSlowly)) }
 
     private func end(_ result: Result<Bytes, GRPCStatus>) {
+        pieces = nil
         api.longReads.end(self)
         api.member.respond(reply, result)
     }

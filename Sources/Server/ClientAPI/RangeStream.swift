@@ -10,7 +10,7 @@ final class RangeStream: ServiceStream, LongRead {
     private let api: ClientAPI
     private let caller: Caller
     private let outlet: any StreamOutlet
-    private var cursor: RangeCursor?
+    private var pieces: AnswerPieces?
     /// A large answer that cannot be split into messages.
     private var single: AnswerInParts?
     /// The store's revision when the read began, which all parts of the answer show.
@@ -21,7 +21,7 @@ final class RangeStream: ServiceStream, LongRead {
     /// Room is also told unasked, while the next piece has its turn already.
     private var waitsForRoom = false
 
-    private static let queuedMax = 1 << 20
+    private static let queuedMax = 256 << 10
 
     init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
         self.api = api
@@ -31,9 +31,9 @@ final class RangeStream: ServiceStream, LongRead {
 
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
-    var revision: Int64? { cursor?.revision }
+    var revision: Int64? { pieces?.rest.revision }
     /// The weight of one message; see `RangeOptions.weight`.
-    private var pieceWeight: Int { 4 * outlet.pieceBytes }
+    private var pieceWeight: Int { min(outlet.pieceBytes, api.longReads.pieceWeight) }
 
     func message(_ message: RawSpan) {
         guard !hasStarted else { return }
@@ -67,14 +67,16 @@ final class RangeStream: ServiceStream, LongRead {
         if options.countOnly || options.target != .key { return try answerInOne(request) }
         try api.admitLargeRead(from: connection)
         shownRevision = api.state.kv.visibleRevision
-        cursor = try api.state.kv.openRange(request.key, request.rangeEnd, options)
+        let rest = AnswerRest(try api.state.kv.openRange(request.key, request.rangeEnd, options))
+        // The size of one message decides how many keys the next has.
+        pieces = AnswerPieces(api, rest, for: self, aheadMax: 1)
         api.longReads.begin(self)
     }
 
     /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
     private func answerInOne(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
         var body: Bytes = []
-        if let rest = try api.state.answerRange(request, weightMax: min(pieceWeight, api.longReads.beginningWeight), into: &body) {
+        if let rest = try api.state.answerRange(request, weightMax: pieceWeight, into: &body) {
             try api.admitLargeRead(from: connection)
             single = AnswerInParts(api, outlet, body, rest) { [weak self] in self?.end($0) }
         } else if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil {
@@ -89,30 +91,35 @@ final class RangeStream: ServiceStream, LongRead {
     }
 
     func goOn() -> Bool {
-        guard !isOver, var reading = cursor else { return false }
-        var pairs: Bytes = []
-        do throws(KeyValueError) {
-            _ = try api.state.kv.read(&reading, keysMax: keysMax, weightMax: pieceWeight, into: &pairs)
-        } catch {
-            end(GRPCStatus(error))
+        guard !isOver, let pieces else { return false }
+        let pairs = pieces.take()
+        if let bytes = pairs?.count {
+            if bytes < api.member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
+            if bytes > api.member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
+        }
+        do throws(GRPCStatus) { try pieces.readAhead(weightMax: pieceWeight, keysMax: keysMax) } catch {
+            end(error)
             return false
         }
-        cursor = reading
-        var tail = RangeResponse()
-        if reading.isFinished {
-            tail.header = api.header()
-            tail.header?.revision = shownRevision
-            tail.more = reading.more
-            tail.count = reading.count
+        guard var pairs else { return false }
+        // The last piece ends with `more` and `count`.
+        var head = RangeResponse()
+        if pieces.isFinished {
+            head.header = api.header()
+            head.header?.revision = shownRevision
         }
-        let body = tail.encoded() + pairs
-        guard let queued = outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) else { return false }
-        if reading.isFinished {
+        let start = head.encoded()
+        let queued = outlet.send { output in
+            output.appendWireHeader(1, length: start.count + pairs.count)
+            output += start
+            output += pairs
+        }
+        guard let queued else { return false }
+        pieces.reuse(&pairs)
+        if pieces.isFinished {
             end(.ok)
             return false
         }
-        if pairs.count < api.member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
-        if pairs.count > api.member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
         if queued <= RangeStream.queuedMax { return true }
         waitsForRoom = true
         outlet.notifyWritable()
@@ -132,7 +139,7 @@ final class RangeStream: ServiceStream, LongRead {
     func cancelled() {
         isOver = true
         // Compactions no longer have to keep this revision.
-        cursor = nil
+        pieces = nil
         single.take()?.cancel()
         api.longReads.end(self)
     }

@@ -25,7 +25,8 @@ final class GatewayList: LongRead, CallObserver {
     private let deadline: UInt64
     private let send: Send
     private var json: PiecewiseJSON
-    private var rest: AnswerRest?
+    /// Nil at the end.
+    private var pieces: AnswerPieces?
     private var isMeasured: Bool
     /// What was read last, and how much of it is converted.
     private var piece: Bytes = []
@@ -37,17 +38,17 @@ final class GatewayList: LongRead, CallObserver {
     ) {
         self.api = api
         self.call = call
-        self.rest = rest
         self.count = count
         self.deadline = deadline
         self.send = send
         json = PiecewiseJSON(descriptor)
         isMeasured = !rest.hasInnerLengths
+        pieces = AnswerPieces(api, rest, for: self)
     }
 
     var connection: Int32 { call.connection }
     var queuedBytes: Int { api.server.queuedBytes(call) }
-    var revision: Int64? { rest?.revision }
+    var revision: Int64? { pieces?.rest.revision }
 
     func start(_ beginning: Bytes) {
         piece = beginning
@@ -56,32 +57,32 @@ final class GatewayList: LongRead, CallObserver {
     }
 
     func goOn() -> Bool {
-        guard let rest else { return false }
+        guard let pieces else { return false }
         if Linux.Clock.monotonic() > deadline { return fail(.deadlineExceeded) }
         if queuedBytes > GatewayList.queuedMax {
             api.member.loop.schedule(after: GatewayList.lookInterval) { [weak self] in
-                if let self, self.rest != nil { api.longReads.resume(self) }
+                if let self, self.pieces != nil { api.longReads.resume(self) }
             }
             return false
         }
-        do throws(KeyValueError) {
+        do throws(GRPCStatus) {
             if !isMeasured {
-                isMeasured = try rest.measure(api.state.kv)
+                isMeasured = try pieces.measure()
                 return true
             }
             if converted == piece.count {
-                (piece, converted) = ([], 0)
-                _ = try rest.next(api.state.kv, weightMax: GatewayList.pieceBytes, into: &piece)
+                guard let next = try pieces.next(weightMax: GatewayList.pieceBytes) else { return false }
+                (piece, converted) = (next, 0)
             }
-        } catch { return fail(GRPCStatus(error).code) }
+        } catch { return fail(error.code) }
         let (piece, part) = (piece, converted..<min(piece.count, converted + GatewayList.pieceBytes))
         converted = part.upperBound
         count.sent(part.count)
-        let isLast = converted == piece.count && rest.isFinished
+        let isLast = converted == piece.count && pieces.isFinished
         let text = json.text(piece.rawSpan.extracting(part), isLast: isLast)
         if isLast { end(.ok) }
         if !text.isEmpty, !send(text, isLast) { end(.cancelled) }
-        return self.rest != nil
+        return self.pieces != nil
     }
 
     /// The status has already been sent, so only an aborted answer can show that something is missing.
@@ -95,9 +96,9 @@ final class GatewayList: LongRead, CallObserver {
     func cancelled(_ call: Call) { end(.cancelled) }
 
     private func end(_ code: GRPCCode) {
-        guard rest != nil else { return }
+        guard pieces != nil else { return }
         // Compactions no longer have to keep this revision.
-        rest = nil
+        pieces = nil
         count.ended(code)
         api.longReads.end(self)
     }

@@ -1,0 +1,19 @@
+// Finds a piece of an answer and reads it in one go. The server leaves the reading to other threads.
+
+@testable import MVCC
+
+extension KeyValueStore {
+    func read(_ cursor: inout RangeCursor, keysMax: Int = .max, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) {
+        try find(&cursor, field: FoundPairs.rangeTag, after: [], weightMax: weightMax, keysMax: keysMax).read(view, into: &bytes)
+    }
+}
+
+extension AnswerRest {
+    /// True when it was the last piece.
+    func next(_ store: KeyValueStore, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) -> Bool {
+        let start = bytes.count
+        try find(store, weightMax: weightMax).read(store.view, into: &bytes)
+        sent(bytes.count - start)
+        return isFinished
+    }
+}
