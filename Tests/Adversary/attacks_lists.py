@@ -4,6 +4,8 @@ import struct
 
 from adversary import attack, expect
 
+DESCEND, BY_REVISION = 2, 3
+
 
 def fill(victim, megabytes):
     """Keys of 1 kB, a hundred in a transaction."""
@@ -15,9 +17,9 @@ def fill(victim, megabytes):
         victim.call("KV/Txn", message=request, seconds=60)
 
 
-def ask(victim, connection, count):
+def ask(victim, connection, count, **fields):
     """Asks for everything so many times, and gives no window but the 64 kB that every connection begins with."""
-    request = victim.node.type("KV/Range")(key=b"list/", range_end=b"list0").SerializeToString()
+    request = victim.node.type("KV/Range")(key=b"list/", range_end=b"list0", **fields).SerializeToString()
     for _ in range(count):
         stream = connection.open("/etcdserverpb.KV/Range")
         connection.send(connection.DATA, connection.END_STREAM, stream, connection.message(request))
@@ -40,6 +42,29 @@ def unread_lists(victim):
     for connection in connections:
         connection.socket.close()
     return text
+
+
+@attack(memory_max=400)
+def sorted_lists(victim):
+    """lists that have to be sorted share their memory, and what has no room is told so"""
+    fill(victim, 50)
+    victim.forget_peak()
+    connections, refused = [victim.http2() for _ in range(10)], 0
+    for connection in connections:
+        ask(victim, connection, 40, sort_order=DESCEND, sort_target=BY_REVISION)
+    for connection in connections:
+        # An answer begins when it is sorted.
+        begun = set()
+        connection.socket.settimeout(300)
+        while len(begun) < 40:
+            kind, flags, stream, _ = connection.read()
+            if kind == connection.HEADERS:
+                begun.add(stream)
+                refused += flags & connection.END_STREAM
+    for connection in connections:
+        connection.socket.close()
+    expect(refused < 400, "some are answered")
+    return "of 400 sorted lists of 50,000 keys %d were refused" % refused
 
 
 @attack(memory_max=100)

@@ -111,6 +111,7 @@ struct StoreServer {
             case .future: return .failure(Refusal(text: "etcdserver: mvcc: required revision is a future revision"))
             case .keyNotFound: return .failure(Refusal(text: "etcdserver: key not found"))
             case .leaseNotFound: return .failure(Refusal(text: "etcdserver: requested lease not found"))
+            case .noRoomToSort: fatalError("recorded requests are answered at once")
             }
         } catch {
             fatalError("\(error)")

@@ -124,6 +124,8 @@ package enum EtcdError {
     package static let readTooSlowly = GRPCStatus(
         .unavailable,
         "etcdserver: the range was read too slowly while a compaction waited for it; read it again, in pages (with a limit)")
+    package static let noRoomToSort = GRPCStatus(
+        .unavailable, "covey: too many large ranges are being sorted at once; ask again later, or with a limit of up to 1000")
     package static func undecodableRequest(_ reason: some CustomStringConvertible) -> GRPCStatus {
         GRPCStatus(.internal, "grpc: error unmarshalling request: \(reason)")
     }

@@ -132,7 +132,7 @@ extension KeyValueStore {
     private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
         if options.target == .key { return cursor(key, end, options, at: main) }
         let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
-        return cursor(over: RangeSearch(key, end.rawSpan, options), options, at: main)
+        return cursor(over: RangeSearch(key, end.rawSpan, options, in: sortingRoom), options, at: main)
     }
 
     /// Keys that are passed in one turn cost as much as copying some bytes each.

@@ -24,6 +24,8 @@ package enum KeyValueError: Error, Equatable, Sendable {
     case keyNotFound
     /// A put names a lease that does not exist.
     case leaseNotFound
+    /// The rest of a large sorted answer cannot be found beside the others that are under way.
+    case noRoomToSort
 }
 
 package struct OperationCounts: Sendable {
@@ -119,6 +121,7 @@ package final class KeyValueStore {
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
     /// The revisions that are being read in pieces.
     let held = HeldRevisions()
+    let sortingRoom = SortingRoom()
     /// The hash that a compaction computes before it deletes anything.
     var compactionHash: HashJob?
     var isRestored = false

@@ -68,6 +68,7 @@ package struct RangeCursor {
     func check(_ store: KeyValueStore) throws(KeyValueError) {
         // The store was replaced by another member's, in which this revision may be incomplete.
         if hold.held !== store.held { throw .compacted }
+        if case .search(let search, _) = source { try search.checkRoom() }
     }
 
     /// Visits the next pairs until `take` has enough, or until this many keys were visited.

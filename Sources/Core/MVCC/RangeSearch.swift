@@ -33,9 +33,13 @@ final class RangeSearch {
     private var sorting: SlicedSort<Found>?
     /// When sorting by value: the beginning of each.
     private var values = ValueBeginnings()
+    private let room: SortingRoom
+    /// Whether `room` knows the final number of pairs.
+    private var isNoted = false
 
-    init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) {
+    init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, in room: SortingRoom) {
         self.options = options
+        self.room = room
         first = [UInt8](key)
         from = first
         self.end = [UInt8](end)
@@ -43,6 +47,16 @@ final class RangeSearch {
         seenMax = options.order != .none || options.filters ? Int.max : options.limit > 0 ? Int(min(options.limit, .max - 1)) + 1 : Int.max
         needsNumbers = options.filters || options.target == .version || options.target == .create
         bestCount = (1...Self.smallLimit).contains(options.limit) ? Int(options.limit) + 1 : nil
+    }
+
+    deinit { room.release(ObjectIdentifier(self)) }
+
+    /// Called between steps. A search that has collected everything is not refused any more.
+    func checkRoom() throws(KeyValueError) {
+        guard !isNoted else { return }
+        isNoted = isCollected
+        let hasRoom = room.note(sorting?.elements.count ?? found.count, of: ObjectIdentifier(self))
+        if !hasRoom && !isCollected { throw .noRoomToSort }
     }
 
     /// So many can be moved aside for each key that is found.

@@ -187,6 +187,7 @@ extension GRPCStatus {
         case .future: self = EtcdError.futureRevision
         case .keyNotFound: self = EtcdError.keyNotFound
         case .leaseNotFound: self = EtcdError.leaseNotFound
+        case .noRoomToSort: self = EtcdError.noRoomToSort
         }
     }
 }
