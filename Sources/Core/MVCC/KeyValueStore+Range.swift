@@ -283,7 +283,9 @@ extension KeyValueStore {
         private let options: RangeOptions
         private let tag: UInt8
         private let firstPending: Revision
+        /// The first `gatheredBytes` of it are the keys of records that are still to be read.
         private var keys: [UInt8] = []
+        private var gatheredBytes = 0
         private var groupBytes = 2 * RevisionKey.putCount
 
         init(_ store: KeyValueStore, _ options: RangeOptions, _ tag: UInt8) {
@@ -291,27 +293,36 @@ extension KeyValueStore {
             self.tag = tag
             firstPending = store.firstPending
             swap(&keys, &store.gatheredKeys)
-            keys.reserveCapacity(Gathering.keysMax * RevisionKey.tombstoneCount)
+            if keys.isEmpty { keys = [UInt8](repeating: 0, count: Gathering.keysMax * RevisionKey.putCount) }
         }
 
         /// True when this has waited for the disk.
         @inline(__always)
         mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) -> Bool {
             if options.keysOnly || version.revision >= firstPending {
-                store.appendStored(keys: &keys, field: tag, to: &bytes)
+                read(store, &bytes)
                 store.append(version, options, tag, &bytes)
                 return store.breather.hasWaitedForDisk()
             }
-            RevisionKey.append(version.revision, isTombstone: false, to: &keys)
-            if keys.count < groupBytes { return false }
-            store.appendStored(keys: &keys, field: tag, to: &bytes)
+            RevisionKey.write(version.revision, over: &keys, at: gatheredBytes)
+            gatheredBytes += RevisionKey.putCount
+            if gatheredBytes < groupBytes { return false }
+            read(store, &bytes)
             groupBytes = min(2 * groupBytes, Gathering.keysMax * RevisionKey.putCount)
             return store.breather.look()
         }
 
         mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
-            store.appendStored(keys: &keys, field: tag, to: &bytes)
+            read(store, &bytes)
             swap(&keys, &store.gatheredKeys)
+        }
+
+        @inline(__always)
+        private mutating func read(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
+            if gatheredBytes == 0 { return }
+            let keys = keys
+            store.appendStored(keys: keys.rawSpan.extracting(first: gatheredBytes), field: tag, to: &bytes)
+            gatheredBytes = 0
         }
     }
 

@@ -234,16 +234,14 @@ package final class KeyValueStore {
     /// Revisions from this one on are read from `pending`.
     var firstPending: Revision { pending.firstRevision ?? Revision(main: .max) }
 
-    /// Appends the stored bytes of revisions that are not pending as fields, and empties the list of their keys.
-    func appendStored(keys: inout [UInt8], field tag: UInt8, to bytes: inout [UInt8]) {
-        if keys.isEmpty { return }
+    /// Appends the stored bytes of revisions that are not pending as fields.
+    func appendStored(keys: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) {
         var missing = 0
-        view.get(.key, each: RevisionKey.putCount, of: keys.rawSpan) {
+        view.get(.key, each: RevisionKey.putCount, of: keys) {
             if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
         invariant(missing == 0, "\(missing) revisions are in the index, so they are in the store")
         breather.noteLookUp()
-        keys.removeAll(keepingCapacity: true)
     }
 
     private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {

@@ -3,8 +3,9 @@
 
 import Foundations
 
+@usableFromInline
 package enum RevisionKey {
-    package static let putCount = 17
+    @inlinable package static var putCount: Int { 17 }
     package static let tombstoneCount = 18
 
     package static func encode(_ revision: Revision, isTombstone: Bool = false) -> [UInt8] {
@@ -23,14 +24,14 @@ package enum RevisionKey {
         }
     }
 
-    /// Changes `bytes`, which must be the key of a put, to another revision.
+    /// Writes the key of a put over what is there, which costs a quarter of appending it.
     @inline(__always)
-    static func write(_ revision: Revision, over bytes: inout [UInt8]) {
-        invariant(bytes.count == putCount, "a key of \(putCount) bytes is written over")
+    static func write(_ revision: Revision, over bytes: inout [UInt8], at start: Int = 0) {
+        invariant(start >= 0 && start <= bytes.count - putCount, "a key of \(putCount) bytes has room")
         unsafe bytes.withUnsafeMutableBytes { place in
-            unsafe place.storeBytes(of: UInt64(bitPattern: revision.main).bigEndian, toByteOffset: 0, as: UInt64.self)
-            unsafe place[8] = 0x5f
-            unsafe place.storeBytes(of: UInt64(bitPattern: revision.sub).bigEndian, toByteOffset: 9, as: UInt64.self)
+            unsafe place.storeBytes(of: UInt64(bitPattern: revision.main).bigEndian, toByteOffset: start, as: UInt64.self)
+            unsafe place[start &+ 8] = 0x5f
+            unsafe place.storeBytes(of: UInt64(bitPattern: revision.sub).bigEndian, toByteOffset: start &+ 9, as: UInt64.self)
         }
     }
 

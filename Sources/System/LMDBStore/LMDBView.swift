@@ -106,7 +106,11 @@ package final class LMDBView: StoreView {
     private func isNext(_ key: RawSpan, _ cursor: OpaquePointer, _ value: inout MDB_val) -> Bool {
         var found = unsafe MDB_val()
         guard unsafe mdb_cursor_get(cursor, &found, &value, MDB_NEXT) == MDB_SUCCESS else { return false }
-        return unsafe span(found).elementsEqual(key)
+        let next = unsafe span(found)
+        // Nearly all keys are those of revisions, which are compared without a loop.
+        guard key.byteCount == RevisionKey.putCount, next.byteCount == RevisionKey.putCount else { return next.elementsEqual(key) }
+        return next.eightBytes(at: 0) == key.eightBytes(at: 0) && next.eightBytes(at: 8) == key.eightBytes(at: 8)
+            && next[byte: 16] == key[byte: 16]
     }
 
     package func scan(

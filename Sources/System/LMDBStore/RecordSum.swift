@@ -34,6 +34,7 @@ enum RecordSum {
         return sum == of(table, key, value) ? value : nil
     }
 
+    @inline(__always)
     private static func add(_ bytes: RawSpan, to start: UInt64) -> UInt64 {
         unsafe bytes.withUnsafeBytes { buffer in
             guard let bytes = buffer.baseAddress else { return folded(start, d) }
@@ -42,7 +43,7 @@ enum RecordSum {
     }
 
     /// A span would check each of its offsets, which takes longer than the sum. All of them are compared with `count` here.
-    @unsafe
+    @unsafe @inline(__always)
     private static func add(_ bytes: UnsafeRawPointer, _ count: Int, to start: UInt64) -> UInt64 {
         func word(_ offset: Int) -> UInt64 { unsafe bytes.loadUnaligned(fromByteOffset: offset, as: UInt64.self).littleEndian }
         var sum = start ^ UInt64(truncatingIfNeeded: count) &* d
