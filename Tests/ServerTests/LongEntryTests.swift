@@ -117,7 +117,7 @@ import Wire
         var request = WatcherRequest()
         (request.key, request.end) = ([1], [2])
         // On a stream that nobody reads.
-        _ = try hub.create(request, on: hub.open(tag: .max), one.member.state.kv)
+        _ = try hub.create(request, on: hub.open(tag: 0), one.member.state.kv)
         var (slicesAfter, told, applied, stored) = (0, Set<UInt64>(), LogIndex(0), LogIndex(0))
         loop.atEndOfTurn {
             let member = one.member

@@ -306,6 +306,7 @@ package final class WatchHub {
         return deliver(.stored(events), count: share.count, to: number, revision: store.currentRevision, sink)
     }
 
+    @inline(__always)
     private func deliver(_ content: WatchDelivery.Content, count: Int, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
         eventsDelivered += UInt64(count)
         let stream = Int(watchers[Int(number)].stream)

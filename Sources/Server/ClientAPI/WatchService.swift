@@ -15,8 +15,9 @@ package final class WatchService: WatchSink {
     static let queueBytesMax = 4 << 20
 
     private unowned let api: ClientAPI
-    private var streams: [UInt64: WatchStream] = [:]
-    private var nextTag: UInt64 = 1
+    /// By their tags. A tag is used again, because the hub forgets it when it closes the stream. It has 0 then, which is nobody's.
+    private var streams: [WatchStream?] = [nil]
+    private var freeTags: [UInt64] = []
     /// A member may deliver a million events a second.
     private var times = SampledTimes()
 
@@ -25,12 +26,14 @@ package final class WatchService: WatchSink {
 
     init(_ api: ClientAPI) { self.api = api }
 
-    package var streamCount: Int { streams.count }
+    package var streamCount: Int { streams.count - 1 - freeTags.count }
 
     func add(_ stream: WatchStream) -> UInt64 {
-        let tag = nextTag
-        nextTag += 1
-        streams[tag] = stream
+        guard let tag = freeTags.popLast() else {
+            streams.append(stream)
+            return UInt64(streams.count - 1)
+        }
+        streams[Int(tag)] = stream
         return tag
     }
 
@@ -42,17 +45,20 @@ package final class WatchService: WatchSink {
         return copied.bytes <= 1 << 20
     }
 
-    func remove(_ tag: UInt64) { streams[tag] = nil }
+    func remove(_ tag: UInt64) {
+        streams[Int(tag)] = nil
+        freeTags.append(tag)
+    }
 
     /// Called when users, roles or authentication itself have changed, so that nobody receives events that they may no longer read.
     func checkPermissions() {
         guard api.state.auth.isEnabled else { return }
-        for tag in streams.keys.sorted() { streams[tag]?.checkPermissions() }
+        for tag in streams.indices { streams[tag]?.checkPermissions() }
     }
 
     package func deliver(_ delivery: WatchDelivery) -> Bool {
-        guard let stream = streams[delivery.stream] else { return true }
-        guard case .events(let block, _) = delivery.content, let start = times.begin() else { return stream.deliver(delivery) }
+        guard let stream = streams[Int(delivery.stream)] else { return true }
+        guard let start = times.begin(), case .events(let block, _) = delivery.content else { return stream.deliver(delivery) }
         defer {
             let (seconds, weight) = times.end(start)
             let families = api.member.families?.debugging
@@ -194,7 +200,7 @@ final class WatchStream: ServiceStream {
 
     func deliver(_ delivery: WatchDelivery) -> Bool {
         guard !isOver else { return true }
-        guard hasRoom(for: delivery) else {
+        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogHasRoom(for: delivery) else {
             // The queue may have emptied in the meantime.
             outlet.notifyWritable()
             return false
@@ -228,23 +234,24 @@ final class WatchStream: ServiceStream {
 
     /// Events are encoded once for all watchers. Only the small head in front of them differs.
     private func send(_ delivery: WatchDelivery, _ events: Bytes, _ part: Range<Int>, isFragment: Bool) {
+        let (revision, id) = (delivery.revision, delivery.watchID)
         queued =
             outlet.send { output in
-                appendHead(delivery, isFragment: isFragment, to: &output)
+                appendHead(revision, id, isFragment: isFragment, to: &output)
                 output.append(events.rawSpan.extracting(part))
             } ?? 0
     }
 
-    private func appendHead(_ delivery: WatchDelivery, isFragment: Bool, to output: inout Bytes) {
-        api.state.appendHeader(revision: delivery.revision, to: &output)
-        if delivery.watchID != 0 { output.appendWire(2, delivery.watchID) }
+    private func appendHead(_ revision: Int64, _ watchID: Int64, isFragment: Bool, to output: inout Bytes) {
+        api.state.appendHeader(revision: revision, to: &output)
+        if watchID != 0 { output.appendWire(2, watchID) }
         if isFragment { WatchStream.markFragment(&output) }
     }
 
     static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
 
-    private func hasRoom(for delivery: WatchDelivery) -> Bool {
-        guard let backlog else { return queued < WatchService.queueBytesMax }
+    private func backlogHasRoom(for delivery: WatchDelivery) -> Bool {
+        guard let backlog else { return true }
         if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
         return backlog.bytes < WatchService.queueBytesMax
     }
@@ -261,7 +268,7 @@ final class WatchStream: ServiceStream {
             }
         }
         var head = Bytes()
-        appendHead(delivery, isFragment: false, to: &head)
+        appendHead(delivery.revision, delivery.watchID, isFragment: false, to: &head)
         backlog?.add(head, events)
     }
 

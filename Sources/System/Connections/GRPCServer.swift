@@ -364,8 +364,7 @@ package final class GRPCServer {
             connection?.send(call, encode)
             return connection?.queuedBytes(call)
         }
-        connection.send(call, encode)
-        return connection.queuedBytes(call)
+        return connection.send(call, encode)
     }
 
     package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }

@@ -307,24 +307,27 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
+    /// Returns how many bytes wait for the client.
     @inline(__always)
-    func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
-        guard let session else { return }
+    func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int {
+        guard let session else { return queuedBytes(call) }
         let slot = Int(call.slot)
-        let isOver = session.withStream(slot) { stream in
-            if stream.trailers != nil { return true }
+        let (isOver, queued) = session.withStream(slot) { stream in
+            if stream.trailers != nil { return (true, stream.queuedBytes) }
             let start = GRPCFraming.reserveHeader(in: &stream.outbound)
             encode(&stream.outbound)
             GRPCFraming.setLength(headerAt: start, in: &stream.outbound)
             server.sentBytes &+= UInt64(stream.outbound.count - start - GRPCFraming.headerSize)
-            if stream.queuedBytes > server.limits.highWater { stream.wantsRoom = true }
+            let queued = stream.queuedBytes
+            if queued > server.limits.highWater { stream.wantsRoom = true }
             if stream.route >= 0 { server.callCounts[Int(stream.route)].streamSent &+= 1 }
-            return false
+            return (false, queued)
         }
-        if isOver { return }
+        if isOver { return queued }
         session.respondGRPC(slot)
         forgivePings()
         server.markDirty(self)
+        return queued
     }
 
     /// Sends a message together with the successful end of its call.

@@ -80,6 +80,15 @@ package struct Lessor {
         /// Whether the lease has its single entry in `checkpointTimes`.
         var isCheckpointScheduled = false
         var keys = SortedKeys()
+
+        /// Nil when it is too late.
+        fileprivate mutating func renew(now: Nanoseconds) -> (ttl: Int64, hadCheckpoint: Bool)? {
+            guard deadline > now else { return nil }
+            // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
+            defer { remainingTTL = 0 }
+            deadline = now.adding(seconds: ttl)
+            return (ttl, remainingTTL > 0)
+        }
     }
 
     /// The numbers since the start, for metrics.
@@ -209,19 +218,15 @@ package struct Lessor {
 
     /// Renews a lease for a client. This is not replicated.
     package mutating func renew(_ id: LeaseID, now: Nanoseconds) -> Renewal {
-        guard let leadership else { return .notLeader }
+        guard isLeader else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
         // Nobody can have proposed to revoke a lease that is not taken over yet.
-        if !leadership.hasScheduled(records[i]) { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
-        guard records[i].deadline > now else { return .expiring }
-        let clear = settings.checkpoints && records[i].remainingTTL > 0
-        // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
-        if records[i].remainingTTL > 0 { records[i].remainingTTL = 0 }
-        records[i].deadline = now.adding(seconds: records[i].ttl)
-        scheduleCheckpoint(slot, now: now)
+        if records[i].leadership != leaderships { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
+        guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
+        if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
         counts.renewed += 1
-        return .renewed(ttl: records[i].ttl, clearCheckpoint: clear)
+        return .renewed(ttl: ttl, clearCheckpoint: settings.checkpoints && hadCheckpoint)
     }
 
     /// Called when this member has become the leader and has applied the first entry of its term. Every lease starts again with its
