@@ -374,6 +374,10 @@ class ClusterReplay(Replay):
             if self.tool([every, "put", "ready", "1"]).returncode == 0:
                 break
         self.tool([every, "del", "ready"])
+        # Two members are enough for that, and the first recording asks all three.
+        for _ in range(20):
+            if self.tool([every, "endpoint", "status"]).returncode == 0:
+                break
         leader = self.header.get("leader", "138901faa9c73b71")
         self.tool([every, "move-leader", leader])
         follower = next(member for member in self.ports_of if member != leader)
