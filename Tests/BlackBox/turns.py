@@ -229,7 +229,7 @@ def from_the_disk(stage):
     def streamed(**fields):
         request = node.type("KV/RangeStream")(limit=1000, **fields, **ALL)
         parts = [answer.range_response for answer in node.stream("KV/RangeStream", iter([request]), seconds=120)]
-        return sorted(pair.key for part in parts for pair in part.kvs), parts[-1].more, parts[-1].count
+        return [pair.key for part in parts for pair in part.kvs], parts[-1].more, parts[-1].count
 
     # All keys have the same version, so that order is the one of the keys. But such a stream is one message.
     for what, ask in (("page", page), ("JSON", in_json), ("stream", streamed), ("sorted stream", lambda: streamed(sort_target=VERSION))):
