@@ -72,6 +72,7 @@ extension World {
             guard case .done(let bytes) = answer, let response = try? LeaseGrantResponse(decoding: bytes) else { return }
             leases.promise(lease, ttl: response.ttl, since: asked, now: now)
             leases.keep(lease, until: now + Int.random(in: 0...2_000_000, using: &random))
+            renewAnywhere(lease)
         }
     }
 
@@ -83,7 +84,13 @@ extension World {
     private func revoke(_ host: Host) {
         guard let lease = leases.ids.randomElement(using: &random) else { return }
         leases.revoke(lease)
-        ask(host, Request(LeaseRevokeRequest(id: lease.rawValue)))
+        ask(host, Request(LeaseRevokeRequest(id: lease.rawValue))) { [unowned self] _ in renewAnywhere(lease) }
+    }
+
+    /// Right after a grant or a revocation, another member may not have applied it yet.
+    private func renewAnywhere(_ lease: LeaseID) {
+        guard let target = servingHosts.randomElement(using: &random) else { return }
+        call(target, after: 1) { [unowned self] host in renew(lease, on: host, asked: now) }
     }
 
     // MARK: - Users

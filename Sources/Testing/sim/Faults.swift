@@ -7,6 +7,8 @@ extension World {
     private func someHost() -> Host { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
 
     func injectFault() {
+        if plan.stalls, random.chance(1, in: 6) { return stallLink() }
+        if plan.triggers, random.chance(1, in: 3) { return armTrigger() }
         switch Int.random(in: 0..<(plan.oldCopies ? 16 : 13), using: &random) {
         case 0..<4 where plan.crashes: crash(someHost())
         case 4 where plan.crashes:
@@ -38,6 +40,37 @@ extension World {
         schedule(after: Int.random(in: atLeast...atMost, using: &random), .start(host.id))
     }
 
+    // MARK: - Stalls and triggers
+
+    /// Long enough for the other members to elect a leader and commit something.
+    private func stallDuration() -> Microseconds { Int.random(in: 15 * plan.tick...40 * plan.tick, using: &random) }
+
+    private func stallLink() {
+        let (from, to, end) = (someHost().id, someHost().id, now + stallDuration())
+        note("stall \(from) -> \(to) until \(end)")
+        network.stall(from: from, to: to, until: end)
+    }
+
+    /// Faults at random times rarely hit the short window in which a protocol step is half done.
+    private func armTrigger() {
+        trigger = random.chance(1, in: 2) ? .readIndexResponse : Message.Kind.allCases.randomElement(using: &random)
+    }
+
+    /// Called for each message that is sent. If it is the awaited kind, all links of its sender stall, this message included.
+    func fireTrigger(on message: Message) {
+        guard isFaulty, trigger == message.kind else { return }
+        trigger = nil
+        let (sender, end) = (host(message.from), now + stallDuration())
+        note("\(message.kind) triggers a stall of all links of \(sender.id) until \(end)")
+        for other in hosts where other !== sender {
+            network.stall(from: sender.id, to: other.id, until: end + Int.random(in: 0...10_000, using: &random))
+            network.stall(from: other.id, to: sender.id, until: end + Int.random(in: 0...10_000, using: &random))
+        }
+        if random.chance(2, in: 3) { sender.pause(until: end) }
+    }
+
+    // MARK: - Old copies
+
     /// Creates on purpose the situation for which `Promise` exists, because chance hardly ever does. One member has a copy of its
     /// disk, others hear nothing for a while, and the entries written then are on the disks of a bare majority.
     private func prepareToForget() {
@@ -65,6 +98,8 @@ extension World {
         let voters = leader?.node?.raft.confState.voters ?? []
         return isFaulty && voters.count > 2 && !hosts.contains { $0.isForgetful && $0.id != host.id } && random.chance(2, in: 3)
     }
+
+    // MARK: - Other faults
 
     /// Most of the other members notice this, each at a different time.
     private func tellGone(_ gone: Host) {

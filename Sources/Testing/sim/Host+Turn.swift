@@ -129,6 +129,7 @@ extension Host {
         let result = node.apply(entry, data, isAwaited: isAwaited, output: &answer)
         if case .halt(let reason) = result.effect { world.fail("\(id) halts: \(reason)") }
         world.applied(entry.index, requestID, result, answer, node.state, by: id)
+        if done != nil { world.acknowledgedIndex = max(world.acknowledgedIndex, entry.index) }
         if let done { done(result.hasFailed ? .refused : .done(answer)) }
         if result.hasChanges { hub.notify(node.state.kv, self) }
         while hub.isTelling { hub.tellMore(node.state.kv, self) }

@@ -144,9 +144,15 @@ final class Host {
     }
 
     func pause(using random: inout SeededRandom) {
-        pausedUntil = world.now + Int.random(in: 10_000...600_000, using: &random)
+        pause(until: world.now + Int.random(in: 10_000...600_000, using: &random))
         if random.chance(1, in: 2) { deafUntil = pausedUntil + Int.random(in: 0...5_000, using: &random) }
+    }
+
+    func pause(until end: Microseconds) {
+        pausedUntil = end
         world.log(id, "is paused until \(pausedUntil)")
+        // A member is most likely to be out of date when it resumes. `read` checks the result.
+        world.call(id) { $0.read { _ in } }
     }
 
     func drift(using random: inout SeededRandom) {
@@ -165,7 +171,7 @@ final class Host {
         setClock()
         node.tick(now: Nanoseconds(now))
         let patience = UInt64(12 * tick) * 1_000
-        _ = node.reads.retry(&node.raft, askedBefore: now - patience, now: now)
+        _ = node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now)
         for read in node.reads.takeExpired(before: now - 60 * patience) { read.body(EtcdError.timeout) }
         node.proposals.expire(before: now - 60 * patience)
         if world.breakage == .expiresEarly { node.state.clock.now += 300 * .millisecond }
@@ -206,8 +212,15 @@ final class Host {
     /// Calls `body` when the applied state is recent enough, or with an error.
     func read(_ body: @escaping (GRPCStatus?) -> Void) {
         guard let node else { return }
-        if node.readsAtOnce { return body(nil) }
-        node.reads.add((now, body))
+        let acknowledged = world.acknowledgedIndex
+        let checked = { [unowned self] (failure: GRPCStatus?) in
+            if failure == nil, applied < acknowledged {
+                world.fail("stale read: \(id) reads at entry \(applied), but entry \(acknowledged) was acknowledged before")
+            }
+            body(failure)
+        }
+        if node.readsAtOnce { return checked(nil) }
+        node.reads.add((now, checked))
         scheduleTurn()
     }
 

@@ -1,5 +1,6 @@
 // Checks leases from their holders' point of view. After "granted" or "renewed for 2 seconds", the lease and its keys must exist
-// for 2 seconds from the moment of the request. Once nobody renews the lease, it must expire.
+// for 2 seconds from the moment of the request. Once nobody renews the lease, it must expire. A renewal must not deny a
+// lease that exists, or confirm one that had ended before the request.
 
 import Foundations
 import MVCC
@@ -20,6 +21,7 @@ struct Leases {
     }
 
     private var leases: [LeaseID: Lease] = [:]
+    private var endedAt: [LeaseID: Microseconds] = [:]
     /// In the order in which they were granted.
     private(set) var ids: [LeaseID] = []
     /// A new leader gives all of them new time.
@@ -36,6 +38,16 @@ struct Leases {
         leases[id] = lease
     }
 
+    mutating func renewed(_ id: LeaseID, ttl: Int64, since asked: Microseconds, now: Microseconds) {
+        if let end = endedAt[id], end < asked { Report.fail("at \(now) us: lease \(id) is renewed, but was revoked at \(end) us") }
+        promise(id, ttl: ttl, since: asked, now: now)
+    }
+
+    /// A renewal of a lease whose grant was acknowledged has returned TTL 0.
+    func denied(_ id: LeaseID, now: Microseconds) {
+        if endedAt[id] == nil { Report.fail("at \(now) us: lease \(id) is reported as expired, but it exists") }
+    }
+
     mutating func keep(_ id: LeaseID, until end: Microseconds) { leases[id]?.keptUntil = end }
 
     /// The leases whose holders still exist.
@@ -47,6 +59,7 @@ struct Leases {
     /// The lease has ended, with its keys.
     mutating func ends(_ id: LeaseID, at now: Microseconds) {
         ids.removeAll { $0 == id }
+        endedAt[id] = now
         guard let lease = leases.removeValue(forKey: id), !lease.isRevoked, now < lease.promisedUntil else { return }
         Report.fail("at \(now) us: lease \(id) ends \(lease.promisedUntil - now) us before its time")
     }
@@ -69,7 +82,8 @@ extension World {
         guard let node = host.node else { return }
         if breakage == .renewsAtOnce { node.confirmLeadership(at: Nanoseconds(host.now)) }
         switch node.renew(lease, now: Nanoseconds(host.now)) {
-        case .renewed(let ttl, _): leases.promise(lease, ttl: ttl, since: asked, now: now)
+        case .renewed(let ttl, _): leases.renewed(lease, ttl: ttl, since: asked, now: now)
+        case .unknown: leases.denied(lease, now: now)
         case .notLeader where hops < 3 && node.raft.leader != .none && !network.isCut(from: host.id, to: node.raft.leader):
             call(node.raft.leader, after: Int.random(in: 50...plan.delayMax, using: &random)) { [unowned self] leader in
                 renew(lease, on: leader, asked: asked, hops: hops + 1)
@@ -80,7 +94,7 @@ extension World {
                 node.confirmLeadership(at: Nanoseconds(host.now))
                 renew(lease, on: host, asked: asked, hops: hops)
             }
-        case .notLeader, .expiring, .unknown: break
+        case .notLeader, .expiring: break
         }
     }
 }

@@ -1,10 +1,13 @@
-// The simulated network between members. Each direction of each pair can be cut, and messages can be delayed, lost or duplicated.
+// The simulated network between members. Each direction of each pair can be cut or stalled, and messages can be delayed, lost or
+// duplicated.
 
 import Foundations
 import Raft
 
 struct Network {
     private var cut: Set<Link> = []
+    /// When each stalled link delivers its next message.
+    private var stalledUntil: [Link: Microseconds] = [:]
     private var random: SeededRandom
     var isFaulty = true
 
@@ -34,6 +37,21 @@ struct Network {
     }
 
     mutating func heal() { cut = [] }
+
+    /// Like a congested TCP connection, a stalled link loses nothing and keeps the order of its messages.
+    mutating func stall(from: MemberID, to: MemberID, until end: Microseconds) {
+        let link = Link(from: from, to: to)
+        stalledUntil[link] = max(stalledUntil[link] ?? 0, end)
+    }
+
+    /// How much longer a message that is due now has to wait; nil when its link is not stalled. The backlog arrives message by
+    /// message, so that the receiver acts on old messages before it sees the newer ones.
+    mutating func stallDelay(of message: Message, now: Microseconds) -> Microseconds? {
+        let link = Link(from: message.from, to: message.to)
+        guard isFaulty, let end = stalledUntil[link], end > now else { return nil }
+        stalledUntil[link] = end + Int.random(in: 1...1_000, using: &random)
+        return end - now
+    }
 
     mutating func split(_ side: [MemberID], from others: [MemberID], bothWays: Bool) {
         for a in side {

@@ -37,6 +37,10 @@ struct Plan {
     var crashes: Bool
     var partitions: Bool
     var pauses: Bool
+    /// Links stall for longer than an election.
+    var stalls: Bool
+    /// Faults strike at the moment when a member sends a particular kind of message.
+    var triggers: Bool
     var membership: Bool
     var transfers: Bool
     /// Whether hosts report that a member's process has ended. Sometimes they are wrong.
@@ -84,5 +88,7 @@ struct Plan {
         batchEvery = pick([2_000, 20_000, 150_000])
         storeSyncMax = pick([1_000, 20_000, 200_000])
         errandEvery = pick([5_000, 15_000, 50_000])
+        stalls = random.chance(1, in: 2)
+        triggers = random.chance(1, in: 2)
     }
 }

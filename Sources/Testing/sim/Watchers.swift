@@ -13,6 +13,8 @@ struct Watcher {
     var withPrevious: Bool
     /// Everything before this revision was delivered.
     var next: Int64 = 1
+    /// The start revision of the current watch.
+    var start: Int64 = 1
     var host = MemberID.none
     var life = 0
     var stream: WatchHub.StreamNumber = -1
@@ -32,6 +34,7 @@ struct Watcher {
         request.end = part.map { [$0 + 1] } ?? [0]
         request.startRevision = next
         request.previousPairs = withPrevious
+        request.progress = true
         return request
     }
 
@@ -62,7 +65,9 @@ struct Watcher {
     /// Called when the server reports that everything up to `revision` was delivered.
     mutating func hears(progress revision: Int64, _ history: History) {
         checkHeard(through: revision, history)
-        next = max(next, revision + 1)
+        // Clients resume from the last progress notification, so a lower one would make them receive old events again.
+        if revision < max(start, next - 1) { fail("of progress at \(revision), below its start \(start) or its last event") }
+        next = revision + 1
     }
 
     mutating func hears(compacted revision: Int64, _ history: History) {
@@ -93,7 +98,8 @@ extension History {
 }
 
 extension World {
-    /// Called from time to time. The watcher connects to a member, asks for the progress, or moves to another member.
+    /// Called from time to time. The watcher connects to a member, asks for the progress, gets a periodic
+    /// progress notification, or moves to another member.
     func lookAfterWatcher(_ number: Int) {
         schedule(after: Int.random(in: 20_000...200_000, using: &random), .watcher(number))
         let watcher = watchers[number]
@@ -106,6 +112,7 @@ extension World {
         call(target) { [unowned self] host in
             watchers[number].host = host.id
             watchers[number].life = host.life
+            watchers[number].start = watchers[number].next
             watchers[number].tag = newID() << 8 | UInt64(number)
             watchers[number].stream = host.open(watchers[number].request, tag: watchers[number].tag)
         }
@@ -146,7 +153,9 @@ extension Host: WatchSink {
     }
 
     func serve(_ stream: WatchHub.StreamNumber, ends: Bool) {
-        if ends { hub.close(stream) } else if isWatched(stream) { hub.progressRequest(stream, node!.state.kv, self) }
+        if ends { return hub.close(stream) }
+        guard isWatched(stream), let store = node?.state.kv else { return }
+        if world.random.chance(1, in: 2) { hub.progressRequest(stream, store, self) } else { hub.progressTick(stream, store, self) }
     }
 
     func resume(_ stream: WatchHub.StreamNumber) {

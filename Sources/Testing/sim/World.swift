@@ -18,6 +18,8 @@ enum Event {
     case snapshotReport(MemberID, Int, MemberID, succeeded: Bool)
     case goneReport(MemberID, Int, MemberID)
     case deliver(Message)
+    /// A message whose link was stalled when it was due.
+    case deliverLate(Message)
     case deliverStore(Message, InMemoryStore)
     /// Something that happens on a member, unless it was restarted in the meantime.
     case call(MemberID, Int, (Host) -> Void)
@@ -47,6 +49,10 @@ final class World {
     var history = History()
     var leases = Leases()
     var watchers = Watcher.all
+    /// The kind of message that sets off the next fault.
+    var trigger: Message.Kind?
+    /// The last entry whose result a client has received. Every later read must see it.
+    var acknowledgedIndex: LogIndex = 0
     private(set) var isFaulty = true
     private(set) var events = 0
     /// Commit index that all members must have applied at the end.
@@ -146,7 +152,10 @@ final class World {
         case .snapshotReport(let id, let life, let member, let succeeded):
             onHost(id, life, event) { $0.report(snapshotTo: member, succeeded: succeeded) }
         case .goneReport(let id, let life, let member): onHost(id, life, event) { $0.report(gone: member) }
-        case .deliver(let message): deliver(message, event) { $0.receive(message) }
+        case .deliver(let message):
+            if let delay = network.stallDelay(of: message, now: now) { return schedule(after: delay, .deliverLate(message)) }
+            deliver(message, event) { $0.receive(message) }
+        case .deliverLate(let message): deliver(message, event) { $0.receive(message) }
         case .deliverStore(let message, let store): deliver(message, event) { $0.receive(message, with: store) }
         case .start(let id):
             if !host(id).isUp && !host(id).isStoppedForGood { host(id).start() }
@@ -189,6 +198,7 @@ final class World {
     }
 
     func send(_ message: Message) {
+        fireTrigger(on: message)
         let delays = network.deliveries(of: message, plan: plan)
         for delay in delays { schedule(after: delay, .deliver(message)) }
         guard delays.isEmpty else { return }
