@@ -77,8 +77,8 @@ struct RuleTests {
             var node = leader($0)
             _ = sent(by: &node)
             node.readIndex([7])
-            _ = sent(by: &node)
-            node.step(Message(.heartbeatResponse, to: one, from: two, term: node.term, context: [7]))
+            let context = sent(by: &node).last { $0.kind == .heartbeat }?.context ?? []
+            node.step(Message(.heartbeatResponse, to: one, from: two, term: node.term, context: context))
             return node.ready().readStates.isEmpty
         },
         Rule(testDescription: "nothing is acknowledged that is not durable", broken: .answersBeforeSync) {

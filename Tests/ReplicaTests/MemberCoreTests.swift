@@ -87,6 +87,31 @@ private struct NoPasswords: PasswordHasher {
         #expect(proposals.first == nil)
     }
 
+    @Test func `each retry of a read has a new token, and a response to any of them counts`() {
+        var raft = raft(voters: [id, other])
+        raft.step(Message(.heartbeat, to: id, from: other, term: 1))
+        var reads = PendingReads()
+        reads.add((0, { _ in }))
+        reads.ask(&raft, id: 1, now: 0)
+        reads.retry(&raft, askedBefore: 5, now: 10) { 2 }
+        let tokens = raft.ready().messages.filter { $0.kind == .readIndex }.compactMap { $0.entries[0].data }
+        #expect(tokens == [Bytes(bigEndian: 1), Bytes(bigEndian: 2)])
+        raft.step(Message(.readIndexResponse, to: id, from: other, term: 1, index: 9, entries: [Entry(data: tokens[0])]))
+        for state in raft.ready().readStates { reads.confirm(state, now: 11) }
+        var stalled = reads
+        #expect(reads.takeReady(applied: 8).isEmpty && reads.takeReady(applied: 9).count == 1)
+        #expect(stalled.takeExpired(before: 12).count == 1, "a read whose index is never applied times out")
+    }
+
+    @Test func `a single voter that is adding another one does not read at once`() throws {
+        let core = try core()
+        core.raft.campaign()
+        _ = drive(core)
+        #expect(core.readsAtOnce)
+        core.raft.proposeConfChange([1])
+        #expect(!core.readsAtOnce)
+    }
+
     @Test func `a change of members that was not taken gives leases no new time`() throws {
         let core = try core()
         core.raft.campaign()

@@ -4,7 +4,7 @@
 //   append            term, index and logTerm of the entry before, entries, commit
 //   appendResponse    index (matched), or reject: index echoes, rejectHint and logTerm say where to go on
 //   vote, preVote     term (pre-vote: own + 1), index and logTerm of the last entry, context on a transfer
-//   heartbeat(R.)     commit (never beyond what the target acknowledged), context = token of a read
+//   heartbeat(R.)     commit (never beyond what the target acknowledged), context = confirmation round of reads
 //   propose           term 0, entries with kind and data only
 //   readIndex(R.)     term 0 in the request; entries[0].data = token; index in the response
 //   transferLeader    from = the member that shall lead

@@ -92,7 +92,7 @@ extension RaftNode {
     }
 
     mutating func broadcastHeartbeat() {
-        let context = reads.newestToken
+        let context = settings.sabotage.contains(.confirmsReadsByToken) ? reads.waiting.last?.token ?? [] : reads.heartbeatContext
         for peer in peers where peer.id != id {
             let commit =
                 settings.sabotage.contains(.heartbeatsOvercommit)
@@ -129,7 +129,7 @@ extension RaftNode {
             peers[slot].owesProbe = true
             appendsDue = true
         }
-        if !message.context.isEmpty { confirmRead(message.context, by: message.from) }
+        if !message.context.isEmpty { receiveEcho(message.context, from: message.from) }
     }
 
     // MARK: - Reports of the driver

@@ -42,7 +42,7 @@ extension RaftNode {
         if slot(of: leaderTransferee) == nil || !confState.isVoter(leaderTransferee) { leaderTransferee = .none }
         if leaderTransferee == .none { releaseHeld() }
         advanceCommit()
-        answerReadsOfOnlyVoter()
+        answerConfirmedReads()
     }
 
     /// If the leader entered a joint configuration automatically, it also leaves it automatically.

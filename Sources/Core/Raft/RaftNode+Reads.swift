@@ -3,8 +3,8 @@
 import Foundations
 
 package enum ReadOutcome: Equatable, Sendable {
-    /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a while, ask again with the
-    /// same token.
+    /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a while, ask again with a
+    /// new token.
     case asked
     /// There is nobody to ask.
     case noLeader
@@ -14,7 +14,7 @@ package enum ReadOutcome: Equatable, Sendable {
 
 extension RaftNode {
     /// Asks up to which index the state machine must be applied for the reads under `token`. The token must be unique across all
-    /// members and for ever. All its reads must have begun before the first call with it.
+    /// members and for ever, retries included: older etcd leaders use it as heartbeat context. Its reads must have begun already.
     @discardableResult
     package mutating func readIndex(_ token: Bytes) -> ReadOutcome {
         switch role {
@@ -45,15 +45,11 @@ extension RaftNode {
             answerRead(token, requester, index: log.committed)
             return .asked
         }
-        if reads.contains(token: token, requester: requester) {
-            broadcastHeartbeat()  // The request was repeated: an answer may have been lost.
-            return .asked
-        }
         guard reads.count < settings.readsMax else { return .busy }
         if isCurrent {
             startRead(token, requester)
             broadcastHeartbeat()
-        } else if !reads.early.contains(where: { $0.token == token && $0.requester == requester }) {
+        } else {
             reads.early.append((token, requester))
         }
         return .asked
@@ -74,18 +70,17 @@ extension RaftNode {
         if !isOnlyVoter { broadcastHeartbeat() }
     }
 
-    mutating func confirmRead(_ token: Bytes, by member: MemberID) {
-        guard let (position, confirmedBy) = reads.confirm(token, by: member) else { return }
-        guard confState.hasQuorum({ $0 == id || confirmedBy.contains($0) }) else { return }
-        for read in reads.take(through: position) { answerRead(read.token, read.requester, index: read.index) }
+    mutating func receiveEcho(_ context: Bytes, from member: MemberID) {
+        let usesTokens = settings.sabotage.contains(.confirmsReadsByToken)
+        guard let round = usesTokens ? reads.waiting.last(where: { $0.token == context })?.round : reads.round(in: context) else { return }
+        reads.recordEcho(of: round, by: member)
+        answerConfirmedReads()
     }
 
-    /// Answers waiting reads if this member has become the only voter in the meantime.
-    mutating func answerReadsOfOnlyVoter() {
-        guard role == .leader, isOnlyVoter, !reads.waiting.isEmpty else { return }
-        for read in reads.take(through: reads.waiting.count - 1) {
-            answerRead(read.token, read.requester, index: read.index)
-        }
+    /// Also called when the quorum has changed.
+    mutating func answerConfirmedReads() {
+        guard !reads.waiting.isEmpty else { return }
+        for read in reads.takeConfirmed(confState, leader: id) { answerRead(read.token, read.requester, index: read.index) }
     }
 
     private mutating func answerRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {

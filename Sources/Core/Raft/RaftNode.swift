@@ -106,7 +106,7 @@ package struct RaftNode: ~Copyable {
     var peers: [Progress] = []
     var appendsDue = false
     /// No further configuration change is accepted until this index is applied (docs/spec/consensus.md#changes-of-members).
-    var pendingConfIndex: LogIndex = 0
+    package internal(set) var pendingConfIndex: LogIndex = 0
     package internal(set) var leaderTransferee = MemberID.none
     /// Other members' proposals that arrived during a transfer.
     var held: [Message] = []

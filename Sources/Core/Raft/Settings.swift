@@ -57,4 +57,8 @@ package struct Sabotage: OptionSet, Sendable {
     package static let heartbeatsOvercommit = Sabotage(rawValue: 1 << 10)
     /// A member whose disk was restored from an old copy continues as if it remembered everything.
     package static let trustsOldCopies = Sabotage(rawValue: 1 << 11)
+    /// A leader uses the token of a read as heartbeat context, as etcd does up to 3.6. That is safe only while no token is repeated.
+    package static let confirmsReadsByToken = Sabotage(rawValue: 1 << 12)
+    /// A member retries a read with the same token.
+    package static let repeatsReadTokens = Sabotage(rawValue: 1 << 13)
 }

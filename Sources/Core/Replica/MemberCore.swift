@@ -148,8 +148,8 @@ package final class MemberCore {
     }
 
     /// Whether reads can be answered at once, because the applied state includes everything that was acknowledged. A single voter
-    /// acknowledges nothing before it is applied.
-    package var readsAtOnce: Bool { leadsForSure && raft.isOnlyVoter }
+    /// acknowledges nothing before it is applied. A voter that is being added may do so as soon as it has applied its own addition.
+    package var readsAtOnce: Bool { leadsForSure && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
 
     /// Asks raft about the waiting reads. Returns those that can run at once.
     package func askForReads(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {

@@ -1,7 +1,7 @@
 // Linearizable reads that write nothing to the log (ReadIndex). The leader confirms that it still leads, and names the index that a
 // member must have applied before it answers. Reads that arrive while a request is under way share the next one.
 //
-//     add -> waiting -> ask: under one token -> confirm: at an index -> takeReady: applied there, the reads run
+//     add -> waiting -> ask: under a new token -> confirm: at an index -> takeReady: applied there, the reads run
 //
 // The shell supplies the times, in any unit. The closures of reads are never called here; they are returned to the shell.
 
@@ -14,7 +14,8 @@ package struct PendingReads {
     package typealias Read = (started: UInt64, body: (GRPCStatus?) -> Void)
 
     package struct Asked {
-        var token: Bytes
+        /// One for each attempt. A response to any of them will do, because all attempts began after the reads.
+        var tokens: [Bytes]
         var started: UInt64
         var lastAsked: UInt64
         package var reads: [Read]
@@ -43,34 +44,30 @@ package struct PendingReads {
 
     /// Asks about all waiting reads. `id`: must be unique across all members and for ever.
     package mutating func ask(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
-        let token = Bytes((0..<8).map { UInt8(truncatingIfNeeded: id >> UInt64(56 - 8 * $0)) })
+        let token = Bytes(bigEndian: id)
         guard raft.readIndex(token) == .asked else { return }
-        asked.append(Asked(token: token, started: now, lastAsked: now, reads: waiting))
+        asked.append(Asked(tokens: [token], started: now, lastAsked: now, reads: waiting))
         waiting = []
     }
 
-    /// Repeats all open questions. After the first entry of a term is committed, earlier ones may have been ignored.
-    package mutating func askAgain(_ raft: inout RaftNode, now: UInt64) {
-        for i in asked.indices {
-            asked[i].lastAsked = now
-            _ = raft.readIndex(asked[i].token)
-        }
-    }
-
-    /// Repeats questions whose answers may have been lost, and returns them.
-    package mutating func retry(_ raft: inout RaftNode, askedBefore moment: UInt64, now: UInt64) -> [Bytes] {
-        var tokens: [Bytes] = []
+    /// Retries the requests that were last sent before `moment`, each with a new token. Returns their previous tokens.
+    @discardableResult
+    package mutating func retry(_ raft: inout RaftNode, askedBefore moment: UInt64, now: UInt64, nextID: () -> UInt64) -> [Bytes] {
+        var retried: [Bytes] = []
         for i in asked.indices where asked[i].lastAsked < moment {
+            let previous = asked[i].tokens[asked[i].tokens.count - 1]
+            let token = raft.settings.sabotage.contains(.repeatsReadTokens) ? previous : Bytes(bigEndian: nextID())
+            retried.append(previous)
             asked[i].lastAsked = now
-            tokens.append(asked[i].token)
-            _ = raft.readIndex(asked[i].token)
+            asked[i].tokens.append(token)
+            raft.readIndex(token)
         }
-        return tokens
+        return retried
     }
 
     /// Called for each answer. Late and repeated ones are ignored.
     package mutating func confirm(_ state: ReadState, now: UInt64) {
-        guard let position = asked.firstIndex(where: { $0.token == state.token }) else { return }
+        guard let position = asked.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
         let answered = asked.remove(at: position)
         confirmed.append(Confirmed(index: state.index, asked: answered.started, confirmed: now, reads: answered.reads))
     }
@@ -107,9 +104,11 @@ package struct PendingReads {
             expired = waiting.filter { $0.started < moment }
             waiting.removeAll { $0.started < moment }
         }
-        guard asked.contains(where: { $0.started < moment }) else { return expired }
-        for question in asked where question.started < moment { expired += question.reads }
+        for request in asked where request.started < moment { expired += request.reads }
         asked.removeAll { $0.started < moment }
+        // The index may never be applied: the disk may have stalled, or the response may be wrong.
+        for group in confirmed where group.asked < moment { expired += group.reads }
+        confirmed.removeAll { $0.asked < moment }
         return expired
     }
 }

@@ -283,7 +283,8 @@ extension Member {
             if compactionStarted == 0 { compactionStarted = Linux.Clock.monotonic() }
             onCompacted(state.kv.compactedRevision)
         case .termBegan:
-            core.reads.askAgain(&core.raft, now: loop.now)
+            // Older etcd leaders drop the requests that arrive before the first entry of their term is committed.
+            retryReads(askedBefore: .max)
             giveUpOnFormerLeaders()
             if raft.isLeader, entry.term == raft.term { onLeaderChanged() }
         case .alarmsChanged:

@@ -54,12 +54,17 @@ extension Member {
         for read in core.reads.takeAll() { read.body(status) }
     }
 
+    @discardableResult
+    func retryReads(askedBefore moment: UInt64) -> [Bytes] {
+        core.reads.retry(&core.raft, askedBefore: moment, now: loop.now) { readIDs.next() }
+    }
+
     /// Called at every heartbeat. Repeats questions whose answers may have been lost, and fails reads whose time is up.
     func expireReads(_ now: UInt64) {
         for read in core.reads.takeExpired(before: now - min(now, settings.requestTimeout)) {
             read.body(timeoutReason(started: read.started))
         }
-        for token in core.reads.retry(&core.raft, askedBefore: now - min(now, Member.retryInterval), now: now) {
+        for token in retryReads(askedBefore: now - min(now, Member.retryInterval)) {
             metrics.slowReadIndexes += 1
             warn(
                 "waiting for ReadIndex response took too long, retrying",

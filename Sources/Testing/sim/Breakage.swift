@@ -15,6 +15,8 @@ enum Breakage: String, CaseIterable {
     case appendsUnmatched = "appends-unmatched"
     case heartbeatsOvercommit = "heartbeats-overcommit"
     case trustsOldCopies = "trusts-old-copies"
+    /// Followers retry a read with the same token, and leaders use the token as heartbeat context (etcd issue 20418).
+    case repeatsReadTokens = "repeats-read-tokens"
     /// A member forgets its vote in a restart.
     case forgetsVote = "forgets-vote"
     /// The disk loses a synced entry at a crash.
@@ -52,6 +54,7 @@ enum Breakage: String, CaseIterable {
         case .appendsUnmatched: .appendsUnmatched
         case .heartbeatsOvercommit: .heartbeatsOvercommit
         case .trustsOldCopies: .trustsOldCopies
+        case .repeatsReadTokens: [.repeatsReadTokens, .confirmsReadsByToken]
         case .forgetsVote, .losesSyncedEntry, .readsTooEarly, .skipsInstall, .sendsOldStores, .marksBeforeStored, .losesIndex,
             .expiresEarly, .forgetsLeases, .renewsAtOnce, .forgetsWatchers:
             []

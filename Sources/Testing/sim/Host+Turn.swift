@@ -134,7 +134,7 @@ extension Host {
         if result.hasChanges { hub.notify(node.state.kv, self) }
         while hub.isTelling { hub.tellMore(node.state.kv, self) }
         guard case .termBegan = result.effect else { return }
-        node.reads.askAgain(&node.raft, now: now)
+        node.reads.retry(&node.raft, askedBefore: .max, now: now, nextID: world.newID)
         if world.breakage == .forgetsLeases { node.state.lessor.demote() }
     }
 

@@ -112,6 +112,8 @@ final class Host {
         settings.inflightMessagesMax = plan.inflightMessagesMax
         settings.appliesBeforeStable = plan.appliesBeforeStable
         settings.sabotage = world.breakage?.sabotage ?? []
+        // Such a leader stands for etcd in a mixed cluster. It relies on TCP not to duplicate requests.
+        if plan.duplicatePercent == 0, id.rawValue % 2 == 0 { settings.sabotage.insert(.confirmsReadsByToken) }
         return settings
     }
 
@@ -171,7 +173,7 @@ final class Host {
         setClock()
         node.tick(now: Nanoseconds(now))
         let patience = UInt64(12 * tick) * 1_000
-        _ = node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now)
+        node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now, nextID: world.newID)
         for read in node.reads.takeExpired(before: now - 60 * patience) { read.body(EtcdError.timeout) }
         node.proposals.expire(before: now - 60 * patience)
         if world.breakage == .expiresEarly { node.state.clock.now += 300 * .millisecond }
