@@ -329,7 +329,7 @@ struct WatchRun {
         hub.progressRequest(streams[tag]!, base.store, sink)
         let all = expectations[tag]!.values.filter { !$0.isEnded }
         if sink.taken.count > before {
-            #expect(!all.isEmpty && all.allSatisfy { $0.start <= base.model.current + 1 }, "seed \(seed)")
+            #expect(!all.isEmpty && all.allSatisfy { $0.request.startRevision <= base.model.current }, "seed \(seed)")
         }
         hub.progressTick(streams[tag]!, base.store, sink)
     }
@@ -361,7 +361,9 @@ struct WatchRun {
                 continue
             }
             switch delivery.content {
-            case .progress: check(expectation, through: delivery.revision, name)
+            case .progress:
+                #expect(delivery.revision >= expectation.request.startRevision, name)
+                check(expectation, through: delivery.revision, name)
             case .compacted(let revision):
                 #expect(revision == base.model.compacted && delivery.revision == 0, name)
                 #expect(expectation.seen < base.model.compacted, name)

@@ -82,6 +82,8 @@ package final class WatchHub {
         var options: Options = []
         var stream: StreamNumber = -1
         var id: Int64 = 0
+        /// The start revision of the request; 0 when it had none.
+        var start: Int64 = 0
         /// Everything before this revision was delivered. For a synced watcher, later changes are delivered as they happen.
         var next: Int64 = 0
         /// For a synced watcher, its group and its place in the index. For a lagging one, the place is its ticket.
@@ -209,7 +211,7 @@ package final class WatchHub {
         if request.dropsDeletes { options.insert(.dropsDeletes) }
         let next = request.startRevision == 0 ? store.currentRevision + 1 : request.startRevision
         let watcher = Watcher(
-            state: .parked, options: options, stream: stream, id: id, next: next, key: key, end: request.end)
+            state: .parked, options: options, stream: stream, id: id, start: request.startRevision, next: next, key: key, end: request.end)
 
         let number = freeWatchers.popLast() ?? Number(watchers.count)
         if Int(number) == watchers.count { watchers.append(watcher) } else { watchers[Int(number)] = watcher }
@@ -260,7 +262,7 @@ package final class WatchHub {
         let state = streams[Int(stream)]
         if state.watchers.isEmpty || state.unsynced > 0 || state.isBlocked || isTelling { return }
         let current = store.currentRevision
-        if state.watchers.values.contains(where: { watchers[Int($0)].next > current + 1 }) { return }
+        guard state.watchers.values.allSatisfy({ mayReportProgress(current, to: $0) }) else { return }
         send(WatchDelivery(stream: state.tag, watchID: -1, revision: current, content: .progress), stream, sink)
     }
 
@@ -273,12 +275,18 @@ package final class WatchHub {
             let options = watchers[Int(number)].options
             guard options.contains(.progress) else { continue }
             watchers[Int(number)].options.remove(.hadEvents)
-            if options.contains(.hadEvents) || watchers[Int(number)].state != .synced { continue }
+            if options.contains(.hadEvents) || !mayReportProgress(store.currentRevision, to: number) { continue }
             send(
                 WatchDelivery(
                     stream: streams[Int(stream)].tag, watchID: id, revision: store.currentRevision, content: .progress),
                 stream, sink)
         }
+    }
+
+    /// Clients resume from the revision of a progress notification. It must not be below the start revision, which may come from a
+    /// member that is ahead of this one (etcd issue 20221).
+    private func mayReportProgress(_ revision: Int64, to number: Number) -> Bool {
+        watchers[Int(number)].state == .synced && watchers[Int(number)].start <= revision
     }
 
     /// Sends something that may get lost, because progress is reported again anyway.
