@@ -54,10 +54,6 @@ package final class MemberCore {
     /// leases.
     package private(set) var leadsForSure = false
 
-    /// When the last heartbeat was due.
-    private var beatAt: Nanoseconds = 0
-    private var hasStoodStill = false
-
     private var stage = Stage.gather
     private var work = Ready()
     private var silentAfter: Term?
@@ -123,28 +119,8 @@ package final class MemberCore {
         guard now.role != .leader else { return false }
         let hasStopped = leadsForSure
         leadsForSure = false
-        hasStoodStill = false
         state.lessor.demote()
         return hasStopped
-    }
-
-    /// Must be called at every heartbeat.
-    package func tick(now: Nanoseconds) {
-        noteStandstill(now)
-        beatAt = now
-        raft.tick()
-    }
-
-    /// A process that was paused continues as if nothing had happened, although others may have elected a new leader. Promises from
-    /// its own memory alone would then be void.
-    private func noteStandstill(_ now: Nanoseconds) {
-        if leadsForSure && !raft.isOnlyVoter && now - beatAt > state.lessor.settings.electionTimeout / 2 { hasStoodStill = true }
-    }
-
-    /// Called when the others have answered a question that was asked after a standstill.
-    package func confirmLeadership(at now: Nanoseconds) {
-        hasStoodStill = false
-        beatAt = now
     }
 
     /// Whether reads can be answered at once, because the applied state includes everything that was acknowledged. A single voter
@@ -159,11 +135,10 @@ package final class MemberCore {
         return []
     }
 
-    /// A renewal arrived at `now`. The clock of the last turn may be a heartbeat old, and a client that is promised two seconds
-    /// must get them.
-    package func renew(_ lease: LeaseID, now: Nanoseconds) -> Lessor.Renewal {
-        noteStandstill(now)
-        return hasStoodStill ? .unsure : state.lessor.renew(lease, now: max(now, state.clock.now))
+    /// The result may be sent to a client only after a linearizable read: this member may have been deposed, or may not have applied
+    /// the grant or the revocation yet. `now` is passed in because the clock of the last loop iteration may be a heartbeat old.
+    package func renew(_ lease: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Lessor.Renewal {
+        state.lessor.renew(lease, now: max(now, state.clock.now), isCounted: isCounted)
     }
 
     /// The leases to revoke now. The proposals are only valid during this leadership; see `WaitingProposals`.

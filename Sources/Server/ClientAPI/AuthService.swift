@@ -31,7 +31,8 @@ extension ClientAPI {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)
         }
-        add(service + "AuthStatus", AuthStatusRequest.self) { [unowned self] (_, _, reply) throws(GRPCStatus) in
+        add(service + "AuthStatus", for: .anyone, AuthStatusRequest.self, freshness: .linearizable) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
             answer(
                 reply,
                 AuthStatusResponse(header: header(), enabled: state.auth.isEnabled, authRevision: state.auth.revision))
@@ -44,10 +45,10 @@ extension ClientAPI {
         addPasswordChanges(service)
         add(service + "Authenticate", AuthenticateRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            guard state.auth.isEnabled else { throw EtcdError.authNotEnabled }
-            // This member may not know a user yet that another member has just added.
+            // Another member may just have added the user, or enabled authentication.
             member.linearizable { [unowned self] failure in
                 if let failure { return member.respond(reply, .failure(failure)) }
+                guard state.auth.isEnabled else { return member.respond(reply, .failure(EtcdError.authNotEnabled)) }
                 authenticate(request, caller, reply, attempt: 0)
             }
         }

@@ -57,8 +57,6 @@ package final class ClientAPI {
     package private(set) var watchService: WatchService!
     package var isServing = true
     var healthStreams: [HealthStream] = []
-    /// The keep-alive streams that wait until an expired lease is revoked.
-    var expiring: [LeaseID: [WeakKeepAlive]] = [:]
     /// Each call passes through here: nothing refers to this object weakly.
     let tether = Tether<ClientAPI>()
     private var leaderStreams: [WeakStream] = []
@@ -117,7 +115,15 @@ package final class ClientAPI {
     // MARK: Registration
 
     /// Who may call a method. This is decided before anything else, even before the message is read.
-    enum Admission { case user, administrator }
+    enum Admission { case anyone, user, administrator }
+
+    /// Which state a method sees; docs/spec/freshness.md lists it for every method.
+    enum Freshness {
+        /// What this member has applied. For methods that go through the log, and those that describe this member.
+        case local
+        /// At least everything that was acknowledged anywhere before the call arrived.
+        case linearizable
+    }
 
     func add(_ method: String, _ serve: @escaping Unary) {
         unary[method] = { [unowned self] caller, message, reply in
@@ -147,21 +153,36 @@ package final class ClientAPI {
         }
     }
 
-    /// Registers a unary method with the callers who may use it.
+    /// Registers a unary method with the callers who may use it. `serve` must have no effect when it throws, because it may be
+    /// called again; see `refuse`.
     func add<Message: WireMessage>(
-        _ method: String, for admission: Admission, _ type: Message.Type,
+        _ method: String, for admission: Admission, _ type: Message.Type, freshness: Freshness = .local,
         _ serve: @escaping (Identity, Message, Reply) throws(GRPCStatus) -> Void
     ) {
-        add(method) { [unowned self] caller, bytes, reply in
-            do throws(GRPCStatus) {
-                let identity = try identify(caller)
-                switch admission {
-                case .user: try state.auth.checkUser(identity)
-                case .administrator: try state.auth.checkAdmin(identity)
-                }
-                try serve(identity, try decode(type, bytes), reply)
-            } catch { member.respond(reply, .failure(error)) }
-        }
+        let admitted = Admitted(admission: admission, freshness: freshness, serve: serve)
+        add(method) { [unowned self] caller, bytes, reply in call(admitted, caller, bytes, reply, isSettled: false) }
+    }
+
+    private struct Admitted<Message: WireMessage> {
+        var admission: Admission
+        var freshness: Freshness
+        var serve: (Identity, Message, Reply) throws(GRPCStatus) -> Void
+    }
+
+    /// `isSettled`: this member has applied everything that was acknowledged before the call arrived.
+    private func call<Message>(_ method: Admitted<Message>, _ caller: Caller, _ bytes: RawSpan, _ reply: Reply, isSettled: Bool) {
+        let again = { [unowned self] (bytes: RawSpan) in call(method, caller, bytes, reply, isSettled: true) }
+        do throws(GRPCStatus) {
+            let identity = method.admission == .anyone ? .anonymous : try identify(caller)
+            switch method.admission {
+            case .anyone: break
+            case .user: try state.auth.checkUser(identity)
+            case .administrator: try state.auth.checkAdmin(identity)
+            }
+            let request = try decode(Message.self, bytes)
+            if method.freshness == .linearizable, !isSettled, !member.readsAtOnce { return later(bytes, reply, again) }
+            try method.serve(identity, request, reply)
+        } catch { refuse(error, bytes, reply, isSettled, again: again) }
     }
 
     func decode<Message: WireMessage>(_ type: Message.Type, _ bytes: RawSpan) throws(GRPCStatus) -> Message {

@@ -59,6 +59,7 @@ extension ClientAPI {
         }
         add("/etcdserverpb.Cluster/MemberPromote", for: .administrator, MemberPromoteRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
+            try state.membership.check(.promote(MemberID(request.id)))
             promote(MemberID(request.id)) { [unowned self] result in
                 member.respond(
                     reply,
@@ -90,7 +91,7 @@ extension ClientAPI {
     /// Only the leader knows how far a learner has come, so other members ask it to promote.
     func promote(_ id: MemberID, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
         guard member.isLeader else {
-            return forward("/members/promote/\(id.rawValue)", body: []) { answer in
+            return forward("/members/promote/\(id.rawValue)", body: [], ifElected: { [unowned self] in promote(id, done) }) { answer in
                 switch answer {
                 case .success(let answer) where answer.status == 200: done(.success(answer.body))
                 case .success(let answer): done(.failure(ClientAPI.promotionFailure(answer)))
@@ -168,28 +169,25 @@ extension ClientAPI {
 
     // MARK: Asking the leader
 
-    /// Sends a request to the leader's peer port, and repeats it until a leader answers or the time is up.
+    /// Sends a request to the leader's peer port, and repeats it until a leader answers or the time is up. If this member becomes
+    /// the leader meanwhile, `ifElected` is called instead of `done`.
     func forward(
-        _ path: String, body: Bytes, _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void
+        _ path: String, body: Bytes, until deadline: UInt64? = nil, ifElected: @escaping () -> Void,
+        _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void
     ) {
-        forward(path, body: body, until: member.loop.now + member.settings.requestTimeout, done)
-    }
-
-    private func forward(
-        _ path: String, body: Bytes, until deadline: UInt64, _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void
-    ) {
+        let deadline = deadline ?? member.loop.now + member.settings.requestTimeout
         guard !member.isStopped else { return done(.failure(EtcdError.stopped)) }
+        if member.isLeader { return ifElected() }
         let now = member.loop.now
         guard now < deadline else {
             return done(.failure(member.hasLeader ? EtcdError.timeout : EtcdError.noLeader))
         }
         func again() {
             member.loop.schedule(after: 50_000_000) { [tether] in
-                tether.owner?.forward(path, body: body, until: deadline, done)
+                tether.owner?.forward(path, body: body, until: deadline, ifElected: ifElected, done)
             }
         }
-        guard let transport = member.transport, let leader = state.membership[member.leader], leader.id != member.identity.member
-        else { return again() }
+        guard let transport = member.transport, let leader = state.membership[member.leader] else { return again() }
         let request = PeerRequest(
             leader.peerURLs, path, method: "POST", body: body, contentType: "application/protobuf",
             timeout: min(deadline - now, 1_000_000_000))

@@ -214,16 +214,6 @@ extension ClientAPI {
         }
     }
 
-    /// A permission that is missing, a revision that is too high or room that was made may only be unknown here: `again` is
-    /// called when everything is applied that others had acknowledged.
-    private func refuse(
-        _ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void
-    ) {
-        let mayComeTrue = error == EtcdError.permissionDenied || error == EtcdError.futureRevision || error.code == .failedPrecondition
-        guard mayComeTrue, !isSettled, !member.readsAtOnce else { return member.respond(reply, .failure(error)) }
-        later(message, reply, again)
-    }
-
     /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
     func spend(_ cost: Int) throws(GRPCStatus) {
         guard cost > 0, !member.hasRoom(for: cost) else { return }

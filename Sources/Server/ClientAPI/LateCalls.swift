@@ -26,6 +26,21 @@ extension ClientAPI {
         }
     }
 
+    /// Whether a lagging member may refuse a call only because it has not applied a change yet.
+    private static func mayBeStale(_ error: GRPCStatus) -> Bool {
+        // These describe this member's role and connections, and must also be reported when there is no quorum.
+        if error == EtcdError.notLeader || error == EtcdError.notEnoughStartedMembers { return false }
+        // Failed preconditions include prefix quotas, a peer URL in use and a member that is not a learner.
+        return error.code == .failedPrecondition || error == EtcdError.permissionDenied || error == EtcdError.futureRevision
+            || error == EtcdError.memberNotFound
+    }
+
+    /// Fails the call. If the reason may be out of date, this member first catches up and calls `again`.
+    func refuse(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
+        guard !isSettled, !member.readsAtOnce, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
+        later(message, reply, again)
+    }
+
     /// A simple token ends with the index of the entry that created it. This member knows the token only after applying that entry.
     func isAhead(_ caller: Caller) -> Bool {
         guard let token = caller.token, state.auth.isEnabled, let index = SimpleTokens.index(of: token.rawSpan) else {

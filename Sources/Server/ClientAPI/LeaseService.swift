@@ -1,5 +1,5 @@
 // Leases. Grants and revocations go through the log. Renewals and queries do not: only the leader knows how much time is left, so
-// it answers them, and other members forward them to it.
+// it answers them, and other members forward them to it. Every response follows a linearizable read (docs/spec/freshness.md).
 
 import Connections
 import Foundations
@@ -27,15 +27,13 @@ extension ClientAPI {
                 let identity = try identify(caller)
                 try state.auth.checkUser(identity)
                 let request = try decode(LeaseTimeToLiveRequest.self, message)
-                try state.authoriseTimeToLive(LeaseID(request.id), withKeys: request.keys, identity)
-                TimeToLiveCall(api: self, request: request, identity: identity, call: reply.call ?? caller.call, reply: reply).answer()
+                TimeToLiveCall(api: self, request: request, caller: caller, reply: reply).start()
             }
         }
-        add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self) {
+        add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
             let readable = try state.auth.restriction(identity, .read)
-            member.linearizable { [unowned self] failure in
-                if let failure { return member.respond(reply, .failure(failure)) }
+            member.betweenEntries { [unowned self] in
                 let (header, listing) = (header(), state.lessor.listing)
                 list(state.lessor.count) { () throws(GRPCStatus) in
                     let leases = try listing.ids(forReaderOf: readable).map { LeaseStatus(id: $0.rawValue) }
@@ -48,19 +46,17 @@ extension ClientAPI {
         add(stream: "/etcdserverpb.Lease/LeaseKeepAlive") { [unowned self] caller, outlet in
             KeepAliveStream(self, caller, outlet)
         }
-        member.onLeaseRevoked = { [unowned self] lease in
-            for stream in expiring.removeValue(forKey: lease) ?? [] { stream.value?.revoked(lease) }
-        }
     }
 
     /// So many leases, or keys of one, are listed at once.
     static let listedAtOnceMax = 1_000
 
-    /// Without the keys.
-    func timeToLive(_ request: LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse {
-        let times = state.lessor.timeToLive(LeaseID(request.id), now: state.clock.now)
-        return LeaseTimeToLiveResponse(
-            header: header(), id: request.id, ttl: times.map { $0.remaining ?? 0 } ?? -1, grantedTTL: times?.granted ?? 0)
+    /// The response without the keys, after a linearizable read. Nil when the lease exists and this member is not the leader.
+    func timeToLive(_ id: LeaseID) -> LeaseTimeToLiveResponse? {
+        guard let times = state.lessor.timeToLive(id, now: state.clock.now) else {
+            return LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: -1)
+        }
+        return times.remaining.map { LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: $0, grantedTTL: times.granted) }
     }
 
     /// Encodes a whole list of so many leases or keys: a long one on another thread.
@@ -79,8 +75,8 @@ extension ClientAPI {
     }
 
     /// Renews a lease through the leader. The answer's TTL is 0 when the lease does not exist.
-    func renew(_ id: LeaseID, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
-        forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded()) { result in
+    func forwardRenewal(_ id: LeaseID, ifElected: @escaping () -> Void, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
+        forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded(), ifElected: ifElected) { result in
             done(
                 result.flatMap { answer in
                     if answer.status == 404 { return .success(0) }
@@ -102,16 +98,20 @@ extension ClientAPI {
     }
 }
 
-struct WeakKeepAlive { weak var value: KeepAliveStream? }
-
-/// Answers each request in order. For an expired lease the answer waits until the lease is really gone.
+/// Responds to each request in order. On the leader, all requests that have arrived share one linearizable read. For an expired
+/// lease the response waits until the lease is really gone.
 final class KeepAliveStream: ServiceStream {
+    private static let waitingMax = 1 << 20
+    /// How often the revocation of an expired lease is polled.
+    private static let pollInterval: UInt64 = 20_000_000
+
     private let api: ClientAPI
     private let caller: Caller
     private let outlet: any StreamOutlet
-    private var waiting: [LeaseID] = []
+    private var waiting: ArraySlice<LeaseID> = []
     private var hasEnded = false
-    private var isAsking = false
+    /// A read, a forwarded request or a timer is pending, and calls `resume` when it is done.
+    private var isBusy = false
     private var isOver = false
 
     init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
@@ -126,58 +126,50 @@ final class KeepAliveStream: ServiceStream {
             let request = try LeaseKeepAliveRequest(decoding: message)
             let id = LeaseID(request.id)
             if api.state.auth.isEnabled { try api.state.authoriseLeaseRenewal(id, try api.identify(caller)) }
-            // The usual case: nothing waits, and the lease exists.
-            if waiting.isEmpty, case .renewed(let ttl, _) = api.member.renew(id) {
-                return answer(id, ttl)
-            }
+            if waiting.isEmpty, api.member.readsAtOnce, case .renewed(let ttl, _) = api.member.renew(id) { return answer(id, ttl) }
+            guard waiting.count < Self.waitingMax else { throw EtcdError.tooManyRequests }
+            api.member.extend(id)
             waiting.append(id)
-            if waiting.count == 1 { step() }
+            if !isBusy { resume() }
         } catch let error as GRPCStatus { end(error) } catch { end(EtcdError.undecodableRequest("\(error)")) }
     }
 
-    private func step() {
-        while let id = waiting.first, !isOver {
+    private func resume() {
+        isBusy = !waiting.isEmpty
+        guard !isOver, let first = waiting.first else { return hasEnded ? end(.ok) : () }
+        guard api.member.isLeader else { return forward(first) }
+        let count = waiting.count
+        api.member.linearizableAcrossElections { [weak self] failure in
+            if let failure { self?.end(failure) } else { self?.renewAsLeader(count) }
+        }
+    }
+
+    /// `count`: how many of the waiting requests had arrived before the read.
+    private func renewAsLeader(_ count: Int) {
+        for id in Array(waiting.prefix(count)) where !isOver {
             switch api.member.renew(id) {
             case .renewed(let ttl, _): answer(id, ttl)
             case .unknown: answer(id, 0)
-            case .notLeader: return askLeader(id)
-            case .unsure: return makeSure()
-            case .expiring:
-                api.expiring[id, default: []].append(WeakKeepAlive(value: self))
+            case .notLeader, .expiring:
+                // The revocation may also be lost with the leadership, so there is no event to wait for.
+                api.member.loop.schedule(after: Self.pollInterval) { [weak self] in self?.resume() }
                 return
             }
             waiting.removeFirst()
         }
-        if hasEnded && waiting.isEmpty { end(.ok) }
+        resume()
     }
 
-    private func makeSure() {
-        guard !isAsking else { return }
-        isAsking = true
-        api.member.makeSure { [weak self] failure in
+    private func forward(_ id: LeaseID) {
+        api.forwardRenewal(id, ifElected: { [weak self] in self?.resume() }) { [weak self] result in
             guard let self, !isOver else { return }
-            isAsking = false
-            if let failure { end(failure) } else { step() }
-        }
-    }
-
-    private func askLeader(_ id: LeaseID) {
-        guard !isAsking else { return }
-        isAsking = true
-        api.renew(id) { [weak self] result in
-            guard let self, !isOver else { return }
-            isAsking = false
             switch result {
             case .failure(let status): return end(status)
             case .success(let ttl): answer(id, ttl)
             }
             waiting.removeFirst()
-            step()
+            resume()
         }
-    }
-
-    func revoked(_ lease: LeaseID) {
-        if waiting.first == lease && !isAsking { step() }
     }
 
     private func answer(_ id: LeaseID, _ ttl: Int64) {

@@ -61,11 +61,7 @@ extension ClientAPI {
     func touch(_ lease: LeaseID, _ identity: Identity) {
         guard lease != .none else { return }
         do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
-        switch member.renew(lease) {
-        case .notLeader: renew(lease) { _ in }
-        case .unsure: member.makeSure { [weak self] failure in if failure == nil { self?.touch(lease, identity) } }
-        case .renewed, .expiring, .unknown: break
-        }
+        if member.isLeader { _ = member.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
     }
 
     /// The given lease, or a new one of 60 seconds.

@@ -58,7 +58,7 @@ extension ClientAPI {
                 member.respond(reply, result.map { MoveLeaderResponse().encoded() })
             }
         }
-        add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self) {
+        add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             try downgrade(request, reply)
         }

@@ -9,7 +9,8 @@ import Wire
 
 extension ClientAPI {
     func addQuotas() {
-        add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self) { [unowned self] (identity, _, reply) throws(GRPCStatus) in
+        add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
+            [unowned self] (identity, _, reply) throws(GRPCStatus) in
             // Whoever may not read a prefix does not learn of it.
             let seen = member.quotas.quotas.filter { quota in
                 do throws(GRPCStatus) {

@@ -82,40 +82,30 @@ extension ClientAPI {
 
     // MARK: Leases
 
-    /// The lease may be in an entry that is committed but not applied yet, so those are applied first.
-    private func caughtUp(_ answer: @escaping (PeerPageAnswer) -> Void, _ body: @escaping () -> Void) {
-        let needed = member.committed
-        let deadline = member.loop.now + 1_000_000_000
-        func look() {
-            if state.appliedIndex >= needed { return body() }
-            guard member.loop.now < deadline, !member.isStopped else {
-                return answer(.error(408, "waiting for node to catch up its applied index has timed out"))
-            }
-            member.loop.schedule(after: 5_000_000, look)
+    /// Other members retry after this response, and after status 408.
+    private static let notLeader = PeerPageAnswer.error(400, "not a primary lessor")
+
+    /// Runs `body` after a linearizable read on the leader.
+    private func asLeader(_ answer: @escaping (PeerPageAnswer) -> Void, _ body: @escaping () -> Void) {
+        guard member.isLeader else { return answer(Self.notLeader) }
+        member.linearizable { failure in
+            if let failure { answer(.error(408, failure.message)) } else { body() }
         }
-        look()
     }
 
     private func keepAlive(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
         guard let request = try? LeaseKeepAliveRequest(decoding: body) else {
             return answer(.error(400, "error unmarshalling request"))
         }
-        caughtUp(answer) { [unowned self] in
-            func renewed(_ ttl: Int64) {
-                var response = LeaseKeepAliveResponse()
-                response.id = request.id
-                response.ttl = ttl
-                answer(PeerPageAnswer(contentType: "application/protobuf", body: response.encoded()))
-            }
+        member.extend(LeaseID(request.id))
+        asLeader(answer) { [unowned self] in
             switch member.renew(LeaseID(request.id)) {
-            case .renewed(let ttl, _): renewed(ttl)
+            case .renewed(let ttl, _):
+                let response = LeaseKeepAliveResponse(id: request.id, ttl: ttl)
+                answer(PeerPageAnswer(contentType: "application/protobuf", body: response.encoded()))
             case .unknown: answer(.error(404, "lease not found"))
-            case .notLeader: answer(.error(400, "not a primary lessor"))
+            case .notLeader: answer(Self.notLeader)
             case .expiring: answer(.error(408, "the lease is being revoked"))
-            case .unsure:
-                member.makeSure { [weak self] failure in
-                    if let failure { answer(.error(408, failure.message)) } else { self?.keepAlive(body, answer) }
-                }
             }
         }
     }
@@ -124,23 +114,26 @@ extension ClientAPI {
         guard let request = try? LeasePB.LeaseInternalRequest(decoding: body), let inner = request.leaseTimeToLiveRequest else {
             return answer(.error(400, "error unmarshalling request"))
         }
-        caughtUp(answer) { [unowned self] in
-            guard let times = state.lessor.timeToLive(LeaseID(inner.id), now: state.clock.now), times.remaining ?? 0 >= 0 else {
-                return answer(.error(404, "lease not found"))
-            }
-            let found = timeToLive(inner)
-            let keys = (inner.keys ? state.lessor.keys(of: LeaseID(inner.id)) : nil) ?? SortedKeys()
-            list(keys.count) {
-                var response = LeasePB.LeaseInternalResponse()
-                response.leaseTimeToLiveResponse = found
-                response.leaseTimeToLiveResponse?.header = ResponseHeader()
-                response.leaseTimeToLiveResponse?.keys = Array(keys.all)
-                return response.encoded()
-            } _: { result in
-                switch result {
-                case .success(let body): answer(PeerPageAnswer(contentType: "application/protobuf", body: body))
-                case .failure(let status): answer(.error(503, status.message))
-                }
+        asLeader(answer) { [unowned self] in
+            guard inner.keys else { return sendTimeToLive(inner, answer) }
+            member.betweenEntries { [unowned self] in sendTimeToLive(inner, answer) }
+        }
+    }
+
+    private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard let found = timeToLive(LeaseID(request.id)) else { return answer(Self.notLeader) }
+        guard found.ttl >= 0 else { return answer(.error(404, "lease not found")) }
+        let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedKeys()
+        list(keys.count) {
+            var response = LeasePB.LeaseInternalResponse()
+            response.leaseTimeToLiveResponse = found
+            response.leaseTimeToLiveResponse?.header = ResponseHeader()
+            response.leaseTimeToLiveResponse?.keys = Array(keys.all)
+            return response.encoded()
+        } _: { result in
+            switch result {
+            case .success(let body): answer(PeerPageAnswer(contentType: "application/protobuf", body: body))
+            case .failure(let status): answer(.error(503, status.message))
             }
         }
     }

@@ -35,7 +35,7 @@ extension Member {
         loop.serveUrgent()
         if now &- lastTick >= settings.heartbeat {
             lastTick = now
-            core.tick(now: Nanoseconds(now))
+            raft.tick()
         }
         let wasPaused = raft.isApplyPaused
         raft.isApplyPaused = true

@@ -278,7 +278,7 @@ extension Member {
 
     private func perform(_ effect: Applied.Effect, _ entry: Entry) {
         switch effect {
-        case .none: break
+        case .none, .leaseRevoked: break
         case .compactionScheduled:
             if compactionStarted == 0 { compactionStarted = Linux.Clock.monotonic() }
             onCompacted(state.kv.compactedRevision)
@@ -294,7 +294,6 @@ extension Member {
                 report("raised alarm", [("alarm", kind), ("member-id", "\(MemberID(alarm.member))")])
             }
             onAlarmsChanged()
-        case .leaseRevoked(let lease): onLeaseRevoked(lease)
         case .clusterVersionChanged(let version, let former): versionChanged(to: version, from: former, at: entry.index)
         case .permissionsChanged: onPermissionsChanged()
         case .halt: break  // Not applied: see `apply`.

@@ -28,6 +28,7 @@ final class LongEntry {
     fileprivate var result = Applied()
     fileprivate var output: Bytes = []
     fileprivate var hasOtherQuotas = false
+    fileprivate var deferredReads: [() -> Void] = []
     fileprivate var sliceEnd: UInt64 = 0
     /// Allocated anew after each slice. The C library joins small blocks that were freed when the member's thread next asks for a large
     /// one, and for the keys of a large lease all at once that took 30 ms.
@@ -80,6 +81,7 @@ extension Member {
             if long.hasOtherQuotas { quotasChanged() }
             output = long.output
             finish(long.entry, long.request, long.waiter, long.result, isLong: true)
+            for read in long.deferredReads { read() }
         }
         while hub.isTelling, let watches {
             hub.tellMore(state.kv, watches)
@@ -87,6 +89,11 @@ extension Member {
         }
         unapplied = nil
         if !isStopped { apply(rest.entries, after: rest.after) }
+    }
+
+    /// For reads of the keys of leases. Unlike the key-value store, the lessor does not hide the changes of an unfinished entry.
+    func betweenEntries(_ read: @escaping () -> Void) {
+        if let longEntry { longEntry.deferredReads.append(read) } else { read() }
     }
 
     func finishApplying() {

@@ -21,6 +21,17 @@ extension Member {
         loop.turnAgain()
     }
 
+    /// The same for lease calls, which clients expect to survive an election.
+    func linearizableAcrossElections(_ body: @escaping (GRPCStatus?) -> Void) {
+        let deadline = loop.now + settings.requestTimeout
+        func attempt() {
+            linearizable { [loop] failure in
+                if failure == EtcdError.leaderChanged, loop.now < deadline { attempt() } else { body(failure) }
+            }
+        }
+        attempt()
+    }
+
     func askForReads() {
         for read in core.askForReads(id: readIDs.next(), now: loop.now) { read.body(nil) }
     }

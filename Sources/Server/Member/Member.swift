@@ -100,7 +100,6 @@ package final class Member {
     package var onRemoved: (String) -> Void = { _ in }
     package var onAlarmsChanged: () -> Void = {}
     package var onPermissionsChanged: () -> Void = {}
-    package var onLeaseRevoked: (LeaseID) -> Void = { _ in }
     /// Who wants to know which keys go with a lease that has ended.
     var accessLog: AccessLog?
     var followExpiry: () -> Reply = { .nobody }
@@ -420,7 +419,7 @@ package final class Member {
             noteLateHeartbeat(by: loop.now &- lastTick &- 2 * settings.heartbeat)
         }
         lastTick = loop.now
-        core.tick(now: Nanoseconds(loop.now))
+        raft.tick()
         beats += 1
         remembrance.tick(isSecond: beats % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
         let now = loop.now
@@ -481,20 +480,22 @@ package final class Member {
         state.auth.isEnabled ? Identity(user: Bytes("root".utf8), authRevision: state.auth.revision) : .anonymous
     }
 
-    /// Renews a lease for a client. Only the leader can do that.
-    package func renew(_ lease: LeaseID) -> Lessor.Renewal { core.renew(lease, now: Nanoseconds(loop.now)) }
-
-    /// Resolves `unsure`: afterwards this member leads, or knows who does.
-    package func makeSure(_ body: @escaping (GRPCStatus?) -> Void) {
-        linearizable { [unowned self] failure in
-            if failure == nil { core.confirmLeadership(at: Nanoseconds(loop.now)) }
-            body(failure)
-        }
+    /// See `MemberCore.renew` for when the result may be sent to a client.
+    func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.Renewal {
+        let renewal = core.renew(lease, now: Nanoseconds(loop.now), isCounted: isCounted)
+        // Otherwise the next leader would go on with the remaining time from before this renewal.
+        if case .renewed(_, clearCheckpoint: true) = renewal { proposeCheckpoints([(lease, 0)]) }
+        return renewal
     }
 
+    /// Called when a renewal arrives whose response has to wait, so that the lease does not expire meanwhile.
+    func extend(_ lease: LeaseID) { _ = renew(lease, isCounted: false) }
+
     private func checkpointLeases() {
-        guard settings.leaseCheckpoints, leadsForSure else { return }
-        let due = state.lessor.takeCheckpoints(now: state.clock.now)
+        if settings.leaseCheckpoints, leadsForSure { proposeCheckpoints(state.lessor.takeCheckpoints(now: state.clock.now)) }
+    }
+
+    private func proposeCheckpoints(_ due: [(id: LeaseID, remainingTTL: Int64)]) {
         guard !due.isEmpty else { return }
         var request = LeaseCheckpointRequest()
         request.checkpoints = due.map { LeaseCheckpoint(id: $0.id.rawValue, remainingTTL: $0.remainingTTL) }

@@ -35,7 +35,7 @@ enum Breakage: String, CaseIterable {
     case expiresEarly = "expires-early"
     /// A new leader does not start the time of leases.
     case forgetsLeases = "forgets-leases"
-    /// A leader that was paused renews leases without asking whether it still leads.
+    /// A leader responds to renewals without a linearizable read.
     case renewsAtOnce = "renews-at-once"
     /// Watchers are not told what a received store contains.
     case forgetsWatchers = "forgets-watchers"

@@ -171,7 +171,7 @@ final class Host {
     func tickNow() {
         guard let node else { return }
         setClock()
-        node.tick(now: Nanoseconds(now))
+        node.raft.tick()
         let patience = UInt64(12 * tick) * 1_000
         node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now, nextID: world.newID)
         for read in node.reads.takeExpired(before: now - 60 * patience) { read.body(EtcdError.timeout) }

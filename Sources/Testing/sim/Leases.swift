@@ -43,6 +43,11 @@ struct Leases {
         promise(id, ttl: ttl, since: asked, now: now)
     }
 
+    /// A leader has extended the lease when the request arrived. That is no promise yet, but it delays the expiry.
+    mutating func extended(_ id: LeaseID, _ result: Lessor.Renewal, now: Microseconds) {
+        if case .renewed = result { leases[id]?.renewedAt = now }
+    }
+
     /// A renewal of a lease whose grant was acknowledged has returned TTL 0.
     func denied(_ id: LeaseID, now: Microseconds) {
         if endedAt[id] == nil { Report.fail("at \(now) us: lease \(id) is reported as expired, but it exists") }
@@ -80,21 +85,20 @@ extension World {
     /// Sends a keep-alive to a member. The leader answers it, and other members forward it.
     func renew(_ lease: LeaseID, on host: Host, asked: Microseconds, hops: Int = 0) {
         guard let node = host.node else { return }
-        if breakage == .renewsAtOnce { node.confirmLeadership(at: Nanoseconds(host.now)) }
-        switch node.renew(lease, now: Nanoseconds(host.now)) {
-        case .renewed(let ttl, _): leases.renewed(lease, ttl: ttl, since: asked, now: now)
-        case .unknown: leases.denied(lease, now: now)
-        case .notLeader where hops < 3 && node.raft.leader != .none && !network.isCut(from: host.id, to: node.raft.leader):
-            call(node.raft.leader, after: Int.random(in: 50...plan.delayMax, using: &random)) { [unowned self] leader in
+        guard node.raft.isLeader else {
+            guard hops < 3, node.raft.leader != .none, !network.isCut(from: host.id, to: node.raft.leader) else { return }
+            return call(node.raft.leader, after: Int.random(in: 50...plan.delayMax, using: &random)) { [unowned self] leader in
                 renew(lease, on: leader, asked: asked, hops: hops + 1)
             }
-        case .unsure:
-            host.read { [unowned self] failure in
-                guard failure == nil else { return }
-                node.confirmLeadership(at: Nanoseconds(host.now))
-                renew(lease, on: host, asked: asked, hops: hops)
-            }
-        case .notLeader, .expiring: break
         }
+        leases.extended(lease, node.renew(lease, now: Nanoseconds(host.now), isCounted: false), now: now)
+        let respond = { [unowned self] in
+            switch node.renew(lease, now: Nanoseconds(host.now)) {
+            case .renewed(let ttl, _): leases.renewed(lease, ttl: ttl, since: asked, now: now)
+            case .unknown: leases.denied(lease, now: now)
+            case .notLeader, .expiring: break
+            }
+        }
+        if breakage == .renewsAtOnce { respond() } else { host.read { if $0 == nil { respond() } } }
     }
 }

@@ -48,8 +48,6 @@ package struct Lessor {
         case unknown
         /// Only the leader knows when leases end.
         case notLeader
-        /// This member was the leader when it last checked, which is too long ago. It has to ask the others first.
-        case unsure
     }
 
     package static let ttlMax: Int64 = 9_000_000_000
@@ -217,7 +215,7 @@ package struct Lessor {
     // MARK: the leader's clock
 
     /// Renews a lease for a client. This is not replicated.
-    package mutating func renew(_ id: LeaseID, now: Nanoseconds) -> Renewal {
+    package mutating func renew(_ id: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Renewal {
         guard isLeader else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
@@ -225,7 +223,7 @@ package struct Lessor {
         if records[i].leadership != leaderships { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
         guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
         if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
-        counts.renewed += 1
+        if isCounted { counts.renewed += 1 }
         return .renewed(ttl: ttl, clearCheckpoint: settings.checkpoints && hadCheckpoint)
     }
 
