@@ -73,10 +73,10 @@ struct SuccessionTests {
         _ = sent(by: &node)
         let entries = [Entry(term: 2, index: 1, data: [1])]
         node.step(Message(.append, to: Self.one, from: Self.three, term: 2, entries: entries, commit: 1))
-        #expect(node.softState.leader == Self.two && node.falseClaims == 1)
+        #expect(node.softState.leader == Self.two && node.rejections == 1)
         #expect(node.lastIndex == 0 && sent(by: &node).isEmpty)
         node.step(Message(.append, to: Self.one, from: Self.three, term: 3))
-        #expect(node.softState.leader == Self.three && node.falseClaims == 1, "a later term has another leader")
+        #expect(node.softState.leader == Self.three && node.rejections == 1, "a later term has another leader")
     }
 
     @Test func `without pre-vote a wrong report would depose a leader: it is not believed`() {

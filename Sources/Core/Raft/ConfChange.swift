@@ -101,10 +101,13 @@ extension ConfState {
         autoLeave = false
     }
 
-    func check() {
-        invariant(!learners.contains { isVoter($0) }, "a learner votes: \(self)")
-        invariant(learnersNext.allSatisfy { votersOutgoing.contains($0) }, "a next learner is no outgoing voter: \(self)")
-        invariant(isJoint || (learnersNext.isEmpty && !autoLeave), "a plain configuration with joint parts: \(self)")
+    func check() { invariant(isValid, "an invalid configuration: \(self)") }
+
+    /// No learner votes, next learners are outgoing voters, only a joint configuration has joint parts, and no member occurs twice.
+    var isValid: Bool {
+        !learners.contains { isVoter($0) } && learnersNext.allSatisfy { votersOutgoing.contains($0) }
+            && (isJoint || (learnersNext.isEmpty && !autoLeave))
+            && [voters, learners, votersOutgoing].allSatisfy { Set($0).count == $0.count }
     }
 }
 

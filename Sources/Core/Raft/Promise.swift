@@ -60,6 +60,8 @@ extension RaftNode {
     @discardableResult
     package mutating func remind(_ promise: Promise) -> Bool {
         guard !settings.sabotage.contains(.trustsOldCopies), !keeps(promise) else { return true }
+        // No member has missed so many elections; see `termStepMax`.
+        guard promise.term - term <= Self.termStepMax else { return true }
         fallSilent(after: promise.term)
         return false
     }

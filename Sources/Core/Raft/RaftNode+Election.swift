@@ -77,7 +77,8 @@ extension RaftNode {
             // A vote names the term it is for. One for an earlier campaign does not count for this one.
             guard message.reject || message.term == term + 1 else { return }
         case (.candidate, .voteResponse):
-            break
+            // The requests leave only when the own vote is durable, so no real response comes earlier.
+            guard ownVote == nil else { return }
         default:
             return
         }

@@ -114,9 +114,7 @@ extension RaftNode {
             if peers[slot].rejected(message.index, retry: retry) { appendsDue = true }
             return
         }
-        guard message.index <= log.lastIndex else {
-            unreachable("\(message.from) acknowledges \(message.index), the leader's last entry is \(log.lastIndex)")
-        }
+        guard message.index <= log.lastIndex else { return reject(.acknowledgesUnknownEntry) }
         if peers[slot].accepted(message.index) { advanceCommit() }
         appendsDue = true
         completeTransferIfCaughtUp(slot)

@@ -4,6 +4,7 @@ import Foundations
 
 extension RaftNode {
     package mutating func step(_ message: Message) {
+        guard isWellFormed(message) else { return reject(.malformed) }
         switch message.kind {
         case .propose: return receiveProposal(message)
         case .readIndex: return receiveReadRequest(message)
@@ -69,6 +70,10 @@ extension RaftNode {
         default:
             break
         }
+        guard message.term - term <= Self.termStepMax else {
+            becomeFollower(term: term + Self.termStepMax, leader: .none)
+            return false
+        }
         becomeFollower(term: message.term, leader: message.kind.isFromLeader ? message.from : .none)
         return true
     }
@@ -91,12 +96,15 @@ extension RaftNode {
         // that he is a member. Ending the process would let him end all of them. A member that was cut off by a forced new cluster may
         // not know about that.
         if role == .leader {
-            if slot(of: message.from) != nil, message.from != id { falseClaims += 1 }
+            if slot(of: message.from) != nil, message.from != id { reject(.secondLeader) }
             return
         }
         guard leader == .none || leader == message.from || !confState.contains(message.from) || !confState.contains(leader) else {
-            falseClaims += 1
-            return
+            return reject(.secondLeader)
+        }
+        guard mayFollow(message) else {
+            leader = .none
+            return reject(.contradictsCommitted)
         }
         if role != .follower { becomeFollower(term: term, leader: message.from) }
         leader = message.from
@@ -108,6 +116,16 @@ extension RaftNode {
         case .heartbeat: receiveHeartbeat(message)
         default: receiveSnapshot(message)
         }
+    }
+
+    /// Following a leader with another history would mix the two. The member keeps its data and has no leader instead, until an append
+    /// proves that the leader has all that is committed here, or a snapshot replaces it.
+    private mutating func mayFollow(_ message: Message) -> Bool {
+        if contradictsCommitted(message) { divergedTerm = term }
+        guard divergedTerm == term else { return true }
+        let agrees = message.kind == .append && message.index >= log.committed && log.matches(index: message.index, term: message.logTerm)
+        if agrees || message.snapshot?.metadata.index ?? 0 > log.committed { divergedTerm = nil }
+        return divergedTerm == nil
     }
 
     // MARK: - Sending

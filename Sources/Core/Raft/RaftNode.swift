@@ -129,8 +129,11 @@ package struct RaftNode: ~Copyable {
     /// The batches that are being written, oldest first, each with the last entry that it makes stable.
     var writes: [(ticket: WriteTicket, lastIndex: LogIndex)] = []
 
-    /// How often a member has claimed to lead in a term in which another one does. Nobody listens to it.
-    package internal(set) var falseClaims = 0
+    /// How many messages were ignored because they break the protocol, and why the last one was.
+    package internal(set) var rejections = 0
+    package internal(set) var lastRejection = Rejection.malformed
+    /// The term of a leader whose log contradicts committed entries. This member does not follow it.
+    var divergedTerm: Term?
 
     /// While this is set, no committed entries are returned.
     package var isApplyPaused = false
@@ -229,6 +232,4 @@ package struct RaftNode: ~Copyable {
     mutating func drawElectionTimeout() {
         electionTimeout = settings.electionTicks + Int.random(in: 0..<settings.electionTicks, using: &random)
     }
-
-    /// The only voter there is: it decides alone.
 }

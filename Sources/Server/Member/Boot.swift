@@ -235,6 +235,11 @@ package enum Boot {
                     + "directory, or let the member fetch all data from the others: covey member rebuild, or remove it and add it "
                     + "again with an empty directory")
         }
+        guard restart.hardState.term <= RaftNode.counterMax else {
+            throw .lost(
+                "\(directory.wal) has the impossible term \(restart.hardState.term), which an earlier release took from a malformed "
+                    + "message. Rebuild the member (covey member rebuild), or restore the cluster from a backup")
+        }
         let silentAfter = Remembrance.silence(directory)
         if forceNewCluster {
             // Whoever sets this flag knows that the promises to other members end here.

@@ -14,13 +14,26 @@ extension Member: PeerTransportOwner {
             refuseUnfit(&message)
             if raft.isLeader { holdOwnRemoval(&message) }
         }
-        let claims = raft.falseClaims
+        let before = raft.rejections
         raft.step(message)
         // The first, the second, the fourth, and so on, because heartbeats come ten times a second.
-        if raft.falseClaims != claims, raft.falseClaims & claims == 0 {
+        if raft.rejections != before, raft.rejections & before == 0 {
             warn(
-                "a member claims to lead, and another one does; it is not listened to",
-                [("from", "\(message.from)"), ("term", "\(message.term)"), ("leader", "\(raft.leader)")])
+                Self.explanation(raft.lastRejection),
+                [("from", "\(message.from)"), ("term", "\(message.term)"), ("leader", "\(raft.leader)"), ("count", "\(raft.rejections)")])
+        }
+    }
+
+    private static func explanation(_ rejection: Rejection) -> String {
+        switch rejection {
+        case .malformed: "ignored a malformed Raft message"
+        case .secondLeader: "a member claims to lead, and another one does; it is not listened to"
+        case .contradictsCommitted:
+            "the leader lacks entries that this member has committed, so this member does not follow it: a majority has lost data. "
+                + "Save this member's data directory; then restore the cluster from it, or rebuild this member"
+        case .acknowledgesUnknownEntry:
+            "a member has committed entries that this leader lacks: a majority has lost data. "
+                + "Save that member's data directory; then restore the cluster from it, or rebuild that member"
         }
     }
 

@@ -101,7 +101,7 @@ extension Member {
     package func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
         guard !isStopped, let snapshot = message.snapshot else { return }
         // It was meant for the time before this member was whole again.
-        if message.context == Self.mendingMark { return discard(database) }
+        if message.context == Self.mendingMark || !raft.isWellFormed(message) { return discard(database) }
         // Only one transfer at a time. The sender notices that this one is missing, and sends it again.
         if isInstalling || received != nil { return discard(database) }
         let kept: ReceivedDatabase =

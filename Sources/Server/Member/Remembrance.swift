@@ -225,7 +225,7 @@ extension Promise {
     fileprivate init?(_ numbers: ArraySlice<UInt64>) {
         let numbers = Array(numbers)
         // Terms go up one by one, so no real member comes near this number.
-        guard numbers.count == 4, numbers[0] < 1 << 48 else { return nil }
+        guard numbers.count == 4, numbers[0] < RaftNode.counterMax / 2 else { return nil }
         self.init(term: numbers[0], vote: MemberID(numbers[1]), index: numbers[2], logTerm: numbers[3])
     }
 }

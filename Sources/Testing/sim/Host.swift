@@ -195,7 +195,7 @@ final class Host {
         // The sender's transport is told so, and the member ends.
         guard !node.state.membership.removed.contains(message.from) else { return world.expel(message.from) }
         node.raft.step(message)
-        invariant(node.raft.falseClaims == 0, "two leaders in term \(message.term), one of them \(message.from)")
+        if node.raft.rejections > 0 { world.fail("\(id) rejects a message of \(message.from): \(node.raft.lastRejection)") }
         scheduleTurn()
     }
 
