@@ -21,6 +21,8 @@ package struct Level: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let hasSecondGateway: Bool
     /// The default for the number of applied entries between two snapshots of raft.
     package let snapshotCount: UInt64
+    /// Whether the entries with which a cluster's log begins leave out their id, which is zero.
+    package var omitsBootstrapID: Bool { self >= .v3_7 }
 
     package static let v3_5 = Level(
         version: ClusterVersion(3, 5), release: ClusterVersion(3, 5, 33), hasStorageVersion: false, initialVersionAPI: "v2 API",

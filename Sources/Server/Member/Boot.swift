@@ -120,9 +120,9 @@ package struct BootDirectory {
         return StorageFormat(current: try directory.format(), newest: directory.newest)
     }
 
-    /// Creates a member of a new cluster. Its log begins with one membership entry per member. Every member writes exactly the same
-    /// bytes.
-    package func create(_ cluster: InitialCluster) throws(BootError) {
+    /// Creates a member of a new cluster. Its log begins with one membership entry per member. All members of one level, etcd's
+    /// included, write exactly the same bytes.
+    package func create(_ cluster: InitialCluster, level: Level = .usual) throws(BootError) {
         let ids = cluster.ids
         guard let own = cluster.members.firstIndex(where: { $0.name == cluster.ownName }) else {
             throw .refused("couldn't find local name \"\(cluster.ownName)\" in the initial cluster configuration")
@@ -134,7 +134,10 @@ package struct BootDirectory {
             change.type = .confChangeAddNode
             change.nodeId = ids[i].rawValue
             change.context = member.additionContext
-            records.append(LogEntry(term: 1, index: LogIndex(number + 1), kind: 1, data: change.encoded()))
+            var data = change.encoded()
+            // The id is the first field: one byte for the tag and one for the zero.
+            if level.omitsBootstrapID { data.removeFirst(2) }
+            records.append(LogEntry(term: 1, index: LogIndex(number + 1), kind: 1, data: data))
         }
         try create(
             LogIdentity(member: ids[own], cluster: cluster.clusterID), records,

@@ -233,8 +233,9 @@ final class RunningServer {
                 token: configuration.initialClusterToken,
                 members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
             guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
+            let level = configuration.level ?? .usual
             joining.checkNew(own: new.ids[own]) { [weak self] failure in
-                self?.created(failure?.description) { () throws(BootError) in try directory.create(new) }
+                self?.created(failure?.description) { () throws(BootError) in try directory.create(new, level: level) }
             }
         } else {
             joining.join { [weak self] result in
