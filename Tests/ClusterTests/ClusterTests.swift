@@ -33,6 +33,11 @@ struct ClusterTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
+    func `calls that bypass the log are current on a member with a slow disk`() throws {
+        try run("freshness.py", ["--jobs", "3"])
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `further loops answer what the member would, and nothing that it would refuse`() throws {
         try run("loops.py", ["--jobs", "2"])
     }

@@ -1,0 +1,188 @@
+#!/usr/bin/env python3
+"""Checks docs/spec/freshness.md: writes at one member, and at once asks another one whose disk is slow.
+
+    freshness.py [--seed S] [NAME...]
+"""
+
+import os
+import re
+import threading
+
+import grpc
+
+from cluster import HERE, expect, scenario_main, until, words
+
+SLOW_DISK = "log.sync=delay:150@1+"
+
+
+def with_slow_member(stage):
+    """Yields a cluster, a fast follower and the slow member: first as a follower, then as the leader."""
+    c = stage.unstarted(3, flags={"covey": ["--bcrypt-cost", "4"]})
+    for node in c:
+        node.start("new", list(c), failpoints=SLOW_DISK if node is c[3] else None)
+    c.ready()
+    for leader in (c[2], c[3]):
+        c.lead(leader)
+        until("the new leader has applied its first entry", lambda: leader.put("settled", "1"))
+        yield c, c[1], c[3]
+
+
+def renew(node, *leases):
+    requests = [node.type("Lease/LeaseKeepAlive")(ID=lease) for lease in leases]
+    responses = list(node.stream("Lease/LeaseKeepAlive", iter(requests), seconds=30))
+    expect([r.ID for r in responses] == list(leases), "one response for each request, in order")
+    return [r.TTL for r in responses]
+
+
+def reads_are_current(stage):
+    for number, (c, fast, slow) in enumerate(with_slow_member(stage)):
+        key = b"key %d" % number
+        fast.put(key, "range")
+        expect(slow.get(key) == b"range", "Range")
+        fast.put(key, "txn")
+        response = slow.call("KV/Txn", success=[{"request_range": {"key": key}}])
+        expect(response.responses[0].response_range.kvs[0].value == b"txn", "read-only Txn")
+        fast.put(key, "stream")
+        chunks = list(slow.stream("KV/RangeStream", iter([slow.type("KV/RangeStream")(key=key)])))
+        expect(chunks[0].range_response.kvs[0].value == b"stream", "RangeStream")
+        fast.put(key + b"/candidate", "elected")
+        expect(slow.call("/v3electionpb.Election/Leader", name=key).kv.value == b"elected", "Election.Leader")
+        fast.put(QUOTAS + key, "1000000")
+        expect(key in [q.prefix for q in slow.call(LIST_QUOTAS).quotas], "Quotas.List")
+        check_members(c, fast, slow)
+        check_authentication(fast, slow, "user %d" % number)
+
+
+def check_members(c, fast, slow):
+    def add():
+        return fast.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True).member.ID
+    learner = until("a learner can be added", add, every=0.2)
+    expect(learner in [m.ID for m in slow.call("Cluster/MemberList", linearizable=True).members], "MemberList")
+    fast.call("Cluster/MemberRemove", ID=learner)
+    # The slow member still knows the old learner with this URL. The leader accepts a change only when it has applied the last one.
+    learner = slow.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True).member.ID
+    slow.call("Cluster/MemberRemove", ID=learner)
+    fast.get("caught up")
+    slow.call("Cluster/MemberRemove", ID=add())
+
+
+def check_authentication(fast, slow, user):
+    if "root" not in fast.call("Auth/UserList").users:
+        fast.call("Auth/UserAdd", name="root", password="secret")
+        fast.call("Auth/UserGrantRole", user="root", role="root")
+    fast.call("Auth/UserAdd", name=user, password="secret")
+    fast.call("Auth/RoleAdd", name=user)
+    fast.call("Auth/UserGrantRole", user=user, role=user)
+    fast.call("Auth/AuthEnable")
+    token = [("token", slow.call("Auth/Authenticate", name=user, password="secret").token)]
+    root = [("token", fast.call("Auth/Authenticate", name="root", password="secret").token)]
+    permission = dict(permType=2, key=b"granted")
+    fast.call("Auth/RoleGrantPermission", name=user, perm=permission, metadata=root)
+    slow.put("granted", "1", metadata=token)
+    fast.call("Auth/RoleRevokePermission", role=user, key=b"granted", metadata=root)
+    slow.refused("PERMISSION_DENIED etcdserver: permission denied", "KV/Range", key=b"granted", metadata=token)
+    fast.call("Auth/UserGrantRole", user=user, role="root", metadata=root)
+    slow.call("Maintenance/HashKV", metadata=token)
+    fast.call("Auth/AuthDisable", metadata=root)
+    expect(not slow.call("Auth/AuthStatus").enabled, "AuthStatus")
+
+
+def leases_are_current(stage):
+    for c, fast, slow in with_slow_member(stage):
+        for asked in (slow, fast):
+            lease = fast.call("Lease/LeaseGrant", TTL=600).ID
+            expect(renew(asked, lease, 12345, lease) == [600, 0, 600], "a lease that was just granted is renewed at %s" % asked.name)
+            fast.call("Lease/LeaseRevoke", ID=lease)
+            expect(renew(asked, lease) == [0], "a lease that was just revoked is not renewed at %s" % asked.name)
+        lease = fast.call("Lease/LeaseGrant", TTL=600).ID
+        expect(slow.call("Lease/LeaseTimeToLive", ID=lease).TTL > 0, "TimeToLive after a grant")
+        fast.put("leased", "1", lease=lease)
+        expect(slow.call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys == [b"leased"], "TimeToLive after a put")
+        fast.call("Lease/LeaseRevoke", ID=lease)
+        expect(slow.call("Lease/LeaseTimeToLive", ID=lease).TTL == -1, "TimeToLive after a revocation")
+        lease = fast.call("Lease/LeaseGrant", TTL=600).ID
+        expect(lease in [status.ID for status in slow.call("Lease/LeaseLeases").leases], "Leases")
+
+
+def lease_calls_survive_elections(stage):
+    """Also when the member that forwards a call becomes the leader itself."""
+    c = stage.cluster(3)
+    lease = c[1].call("Lease/LeaseGrant", TTL=600).ID
+    done, problems = threading.Event(), []
+
+    def ask(node):
+        try:
+            while not done.is_set():
+                expect(renew(node, *[lease] * 5) == [600] * 5, "renewed")
+                expect(node.call("Lease/LeaseTimeToLive", ID=lease, seconds=30).TTL > 0, "has time left")
+        except Exception as error:  # noqa: BLE001: reported by the scenario's thread
+            problems.append(words(error) if isinstance(error, grpc.RpcError) else repr(error))
+    threads = [threading.Thread(target=ask, args=(node,)) for node in c]
+    for thread in threads:
+        thread.start()
+    try:
+        for _ in range(15):
+            c.lead(c.random.choice(c.followers()))
+    finally:
+        done.set()
+        for thread in threads:
+            thread.join()
+    expect(not problems, str(problems))
+
+
+def large_revocations_are_atomic(stage):
+    node, count = stage.cluster(1, flags={"covey": ["--max-txn-ops", "5000"]})[1], 40_000
+    lease = node.call("Lease/LeaseGrant", TTL=600).ID
+    for start in range(0, count, 5000):
+        node.call("KV/Txn", success=[{"request_put": dict(key=b"%06d" % i, lease=lease)} for i in range(start, start + 5000)], seconds=60)
+    request, response = node.cluster.programs.methods["/etcdserverpb.Lease/LeaseTimeToLive"]
+    ask = node.open().unary_unary("/etcdserverpb.Lease/LeaseTimeToLive", request.SerializeToString, response.FromString)
+    revocation = threading.Thread(target=lambda: node.call("Lease/LeaseRevoke", ID=lease, seconds=60))
+    revocation.start()
+    seen = set()
+    while (False, 0) not in seen:
+        # Several at a time, so that some arrive between the slices of the revocation.
+        for pending in [ask.future(request(ID=lease, keys=True), timeout=60) for _ in range(8)]:
+            seen.add((pending.result().TTL > 0, len(pending.result().keys)))
+    revocation.join()
+    expect(seen <= {(True, count), (False, 0)}, "all keys or none: %s" % sorted(seen))
+
+
+def watches_never_go_back(stage):
+    """A client that comes from a member that is ahead starts at a revision that this member does not have yet."""
+    node = stage.cluster(1, flags={"covey": ["--watch-progress-notify-interval", "100ms"]})[1]
+    start, request, done = node.put("other", "1").header.revision + 3, node.type("Watch/Watch"), threading.Event()
+
+    def requests():
+        yield request(create_request=dict(key=b"k", watch_id=1, progress_notify=True, start_revision=start))
+        yield request(create_request=dict(key=b"k", watch_id=2, progress_notify=True))
+        yield request(progress_request={})
+        done.wait()
+    try:
+        # The notifications of the second watch count the intervals. After each one the member gets one revision closer.
+        for response in node.stream("Watch/Watch", requests(), seconds=60):
+            if response.created:
+                continue
+            if response.watch_id != 2:
+                return expect(response.header.revision >= start, "progress at %d, below %d" % (response.header.revision, start))
+            node.put("other", "1")
+    finally:
+        done.set()
+
+
+def every_method_is_specified(stage):
+    with open(os.path.join(HERE, "../../docs/spec/freshness.md")) as file:
+        named = set(re.findall(r"`(\w+\.\w+)`", file.read()))
+    methods = {path.split(".")[-1].replace("/", ".") for path in stage.programs.methods}
+    missing = sorted(method for method in methods - named if not method.startswith(OTHER_SERVICES))
+    expect(not missing, "docs/spec/freshness.md does not list %s" % missing)
+
+
+QUOTAS, LIST_QUOTAS = b"covey.io/quotas/", "/coveypb.Quotas/List"
+# Served by the agent, not by a member.
+OTHER_SERVICES = ("Agent.", "Enrolment.")
+
+if __name__ == "__main__":
+    scenario_main([
+        reads_are_current, leases_are_current, lease_calls_survive_elections, large_revocations_are_atomic, watches_never_go_back,
+        every_method_is_specified])
