@@ -185,6 +185,35 @@ def real_members_are_passed_over(stage):
     restricted(c)
 
 
+def the_majority_decides_at_start(stage):
+    """The member with different data is already running when the healthy ones start. They must not exit because of it."""
+    c = older(stage, 3, flags={"covey": ["--feature-gates", "InitialCorruptCheck=true"]})
+    filled(c)
+    for node in c:
+        expect(node.stop() in (0, -15), "%s stops" % node.name)
+    damage(c[1], b"the value 07", b"the vxlue 07")
+    c[1].start()
+    c[2].start()
+    until("one against one decides nothing", lambda: all("no majority agrees yet" in n.log() for n in (c[1], c[2])))
+    c[3].start()
+    expect(c[1].ended() == 1 and "found data inconsistency with peers" in c[1].log(), "the minority exits")
+    c.ready()
+    expect([n.get("k7") for n in c.running] == [b"the value 07"] * 2, "the majority serves")
+
+
+def the_periodic_check_does_not_trust_the_leader(stage):
+    c = older(stage, 3)
+    filled(c)
+    victim = c.followers()[0]
+    damaged(c, [victim])
+    victim.stop()
+    victim.start(flags=["--corrupt-check-time", "300ms"])
+    c.ready()
+    c.lead(victim)
+    until("the leader accuses itself", lambda: alarms(c[1]) == [(victim.id, CORRUPT)])
+
+
 if __name__ == "__main__":
     scenario_main([
-        healthy_members_agree, corrupt_follower, corrupt_leader, nobody_knows_who, real_members_are_passed_over])
+        healthy_members_agree, corrupt_follower, corrupt_leader, nobody_knows_who, real_members_are_passed_over,
+        the_majority_decides_at_start, the_periodic_check_does_not_trust_the_leader])

@@ -30,6 +30,8 @@ package struct CompactionHashRule {
     }
 
     package var verdict: Verdict
+    /// Whether a majority of all members has the same hash.
+    package var hasMajority: Bool
     /// How many other members could be compared.
     package var compared: Int
     /// The members that could not be compared, and why.
@@ -59,6 +61,7 @@ package struct CompactionHashRule {
         (self.holders, self.skipped) = (holders, skipped)
         compared = answers.count - skipped.count
         let quorum = (answers.count + 1) / 2 + 1
+        hasMajority = holders.contains { $0.members.count >= quorum }
         if holders.count == 1 {
             verdict = skipped.isEmpty ? .alike : .partly
         } else if let majority = holders.firstIndex(where: { $0.members.count >= quorum }) {

@@ -5,7 +5,8 @@
 //     from time to time, the leader  at the last compactions, by remembered hashes  --feature-gates=CompactHashCheck=true
 //
 // The last one costs only the question, because every member computed the hash when it compacted. A difference found at run time
-// raises the CORRUPT alarm: a cluster whose members answer differently must not carry on quietly.
+// raises the CORRUPT alarm: a cluster whose members answer differently must not carry on quietly. On every occasion the
+// majority decides who is wrong (`CompactionHashRule`); no single member is the reference.
 
 import Foundations
 import GRPC
@@ -27,6 +28,8 @@ package final class CorruptionCheck {
     /// Lines that operators should see.
     static let mismatch = "Detected compaction hash mismatch"
     static let skipped = "Skipped peer's hash"
+    static let undecided = "members have different data and no majority agrees yet; not serving until the other members respond"
+    private static let inconsistent = "found data inconsistency with peers"
 
     private unowned let api: ClientAPI
     private let report: (String, [(String, String)]) -> Void
@@ -61,25 +64,43 @@ package final class CorruptionCheck {
 
     // MARK: Before serving
 
-    /// Returns why this member must not serve; nil when no other member has different data.
+    /// Returns why this member must not serve; nil when its data is that of the majority, or no other member has different data.
     package func initial(_ done: @escaping (String?) -> Void) {
         report("starting initial corruption check", [("timeout", "7s")])
+        attemptInitial(isFirst: true, done)
+    }
+
+    private func attemptInitial(isFirst: Bool, _ done: @escaping (String?) -> Void) {
+        guard !member.isStopped else { return }
+        func retry(isFirst: Bool) {
+            member.loop.schedule(after: member.settings.electionTimeout) { [weak self] in self?.attemptInitial(isFirst: isFirst, done) }
+        }
         api.hash(0) { [self] own in
-            guard case .success(let own) = own else { return done(nil) }
-            ask(at: own.revision) { answers in
-                for (id, answer) in answers {
-                    guard case .success(let answer) = answer, answer.compactRevision == own.compactRevision,
-                        answer.hash != own.hash
-                    else { continue }
-                    self.report(
-                        "found different hash values from remote peer",
-                        [("remote-peer-id", "\(id)"), ("revision", "\(own.revision)")])
-                    return done("found data inconsistency with peers")
+            // A compaction or a snapshot has interrupted the hashing.
+            guard case .success(let own) = own else { return retry(isFirst: isFirst) }
+            ask(at: own.revision) { [self] answers in
+                let rule = rule(own, answers)
+                for id in rule.holders.dropFirst().flatMap(\.members) where isFirst {
+                    report("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(own.revision)")])
                 }
-                self.report("initial corruption checking passed; no corruption", [])
-                done(nil)
+                switch rule.verdict {
+                case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
+                case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
+                case .undecided:
+                    if isFirst { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
+                    retry(isFirst: false)
+                // A member that had different data may only have gone away.
+                case .partly where !isFirst && !rule.hasMajority: retry(isFirst: false)
+                case .alike, .partly, .corrupt:
+                    report("initial corruption checking passed; no corruption", [])
+                    done(nil)
+                }
             }
         }
+    }
+
+    private func rule(_ own: StoreHash, _ answers: [Answered]) -> CompactionHashRule {
+        CompactionHashRule(leader: member.identity.member, own, answers.map { ($0.id, $0.answer.forRule) })
     }
 
     // MARK: While leading, at the current revision
@@ -110,12 +131,15 @@ package final class CorruptionCheck {
                 reason = "revision from the future"
             } else if answer.compactRevision > api.state.kv.compactedRevision {
                 reason = "compacted beyond the leader"
-            } else if answer.compactRevision == own.compactRevision && answer.hash != own.hash {
-                reason = "different hash"
             } else {
                 continue
             }
             accuse(id, at: own.revision, reason)
+        }
+        switch rule(own, answers).verdict {
+        case .alike, .partly: break
+        case .corrupt(let members): for id in members { accuse(id, at: own.revision, "different hash") }
+        case .undecided: accuse(.none, at: own.revision, "no hash is that of a majority")
         }
     }
 
@@ -143,7 +167,7 @@ package final class CorruptionCheck {
 
     /// False when older compactions should be checked as well.
     private func judge(_ own: StoreHash, _ answers: [Answered]) -> Bool {
-        let rule = CompactionHashRule(leader: member.identity.member, own, answers.map { ($0.id, $0.answer.forRule) })
+        let rule = rule(own, answers)
         let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
         for (id, reason) in rule.skipped {
             report(
