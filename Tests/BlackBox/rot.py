@@ -6,14 +6,16 @@ themselves with the help of the others.
 """
 
 import os
+import subprocess
 import urllib.error
 import urllib.request
 
 import grpc
 
-from cluster import expect, scenario_main, until
+from cluster import PEER_PORT, expect, scenario_main, until
 
 WHOLE = "the store is whole again"
+WAITING = "waiting for a member that can repair it"
 
 
 def store(node):
@@ -207,20 +209,91 @@ def form(node, number):
         file.write('{"format":%d}\n' % number)
 
 
-def alone(stage):
-    """Nobody has the right bytes: the member goes on with what it has, and says so."""
-    c = stage.cluster(1)
+def stopped_and_damaged(c, values, keys):
+    """Stops all members, and flips a bit in the value of each one's key."""
+    for node in c:
+        expect(node.stop() in (0, -15), "%s stops" % node.name)
+    for node, key in keys.items():
+        flip(node, places(node, values[key]), 2)
+
+
+def waits(node):
+    until("%s waits for a repair" % node.name, lambda: WAITING in node.log().rsplit("----", 1)[1])
+
+
+def accept_damage(node, *flags):
+    return subprocess.run([node.cluster.programs.covey, "util", "accept-damage", node.data, *flags], capture_output=True, text=True)
+
+
+def started_before_the_others(stage):
+    """The damaged member must not use its record because nobody answers at first, and the others must not exit because of it."""
+    c = stage.cluster(3, flags={"covey": ["--feature-gates", "InitialCorruptCheck=true"]})
+    values, node = filled(c), c[1]
+    stopped_and_damaged(c, values, {node: "key 180"})
+    node.start()
+    waits(node)
+    expect(node.http("/members/hashkv", port=PEER_PORT, body="{}")[0] != 200, "it reports no hash")
+    c[2].start()
+    c[3].start()
+    c.ready()
+    expect(all(n.running for n in c) and WHOLE in node.log(), "all run, and it is repaired")
+    c.lead(node)
+    right(c, node, values)
+
+
+def all_damaged_at_rest(stage):
+    """No member can open its store, but each record is intact somewhere."""
+    c = stage.cluster(3)
     values = filled(c)
-    node = c[1]
+    stopped_and_damaged(c, values, {c[1]: "key 150", c[2]: "key 151", c[3]: "key 152"})
+    c.start()
+    for node in c:
+        right(c, node, values)
+
+
+def same_record_everywhere(stage):
+    """All members wait. Once an operator accepts the damage on one, the others take that member's record."""
+    c = stage.cluster(3)
+    values = filled(c)
+    stopped_and_damaged(c, values, {node: "key 180" for node in c})
+    for node in c:
+        node.start()
+    for node in c:
+        waits(node)
+    expect(accept_damage(c[1], "--confirm").returncode != 0, "not while the member runs")
+    c[1].stop()
+    expect(accept_damage(c[1], "--confirm").returncode == 0, "accepted")
+    c[1].start()
+    c.ready()
+    values["key 180"] = c[1].get("key 180")
+    for node in c:
+        right(c, node, values)
+
+
+def alone(stage):
+    """Nobody has the right bytes: the member exits, and serves them only after an operator has accepted them."""
+    c = stage.cluster(1)
+    values, node = filled(c), c[1]
     flip(node, places(node, values["key 180"]), 2)
-    until("it is told", lambda: node.get("key 180") != values["key 180"])
-    expect("parts of the store are damaged, and no other member has them" in node.log(), "in the log")
+    try:
+        value = node.get("key 180")
+    except grpc.RpcError:
+        value = None
+    expect(value is None, "the damaged value is not served")
+    expect(node.ended() == 78 and "covey util accept-damage" in node.log(), "it exits and names the command")
     with open(os.path.join(node.data, "member", "damaged")) as file:
-        expect("revision" in file.read(), "and for the agent")
+        expect("revision" in file.read(), "the agent can see why")
+    listed = accept_damage(node)
+    expect(listed.returncode == 1 and "key 180" in listed.stdout, "without --confirm the keys are listed: %s" % (listed,))
+    expect(node.start().ended() == 78, "and nothing is changed")
+    expect(accept_damage(node, "--confirm").returncode == 0, "accepted")
+    c.start()
+    expect(node.get("key 180") not in (None, values["key 180"]), "now it is served")
     expect(node.get("key 179") == values["key 179"], "the rest is right")
-    node.put("key 180", b"again")
-    node.put("more", b"1")
+    expect(not os.path.exists(os.path.join(node.data, "member", "damaged")), "the agent no longer sees damage")
 
 
 if __name__ == "__main__":
-    scenario_main([flipped_at_rest, flipped_while_it_serves, found_by_the_scrub, each_its_own, asked_by_a_stranger, between_two_names, older_data, alone])
+    scenario_main([
+        flipped_at_rest, flipped_while_it_serves, found_by_the_scrub, each_its_own, asked_by_a_stranger, between_two_names, older_data,
+        started_before_the_others, all_damaged_at_rest, same_record_everywhere, alone])

@@ -1,4 +1,4 @@
-// A member whose store is damaged, while no other member had what is right. It uses what is there.
+// A member whose store is damaged. It does not serve until another member has repaired it.
 
 import PKI
 import Rules

@@ -21,7 +21,7 @@ enum UtilCommandTree {
                         "time to wait to obtain a file lock on db file, 0 to block indefinitely")))
         root.commands =
             [defrag, snapshot(release), version(name)] + release.since(.v3_6, hashKV(release))
-            + release.ours(verify, inspect, get, importing, exporting) + release.since(.v3_6, migrate) + backup(release)
+            + release.ours(verify, acceptDamage, inspect, get, importing, exporting) + release.since(.v3_6, migrate) + backup(release)
             + release.since(.v3_6, completion) + [help(name)]
         root.runnable = false
         return root
@@ -132,6 +132,13 @@ enum UtilCommandTree {
     private static let verify = Command(
         "verify", "<file or data directory>", "Checks a snapshot file or a data directory in full; changes nothing",
         options: [Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory")])
+
+    private static let acceptDamage = Command(
+        "accept-damage", "<data directory>", "Lists the damaged keys of a stopped member, and accepts them if no intact copy exists",
+        options: [
+            Option("confirm", .bool, "Declare the damaged bytes correct, so that the member serves them"),
+            Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory"),
+        ])
 
     private static let inspect = Command(
         "inspect", "<data directory>", "Shows how much of its cluster's data a member has, even while its server runs",

@@ -64,6 +64,7 @@ package enum UtilProgram {
         case "export": try ExportCommand.run(invocation)
         case "defrag": try DefragCommand.run(invocation)
         case "verify": try VerifyCommand.run(invocation)
+        case "accept-damage": try AcceptDamageCommand.run(invocation)
         case "inspect": try InspectCommand.run(invocation)
         case "get": try GetCommand.run(invocation)
         case "migrate": try MigrateCommand.run(invocation)

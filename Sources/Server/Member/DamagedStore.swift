@@ -15,23 +15,15 @@ import Telemetry
 final class DamagedStore: Sendable {
     private let noteFile: String
     private let logger: Logger
-    /// Nobody else has the right bytes. They are used as they are, and each place is told once.
-    private let isAccepted: Bool
     private let hasEnded = Mutex(false)
-    private let told = Mutex<Set<String>>([])
 
-    init(_ directory: DataDirectory, isAccepted: Bool, _ logger: Logger) {
+    init(_ directory: DataDirectory, _ logger: Logger) {
         noteFile = directory.damageFile
-        self.isAccepted = isAccepted
         self.logger = logger
     }
 
     /// Any thread may call this.
     func found(_ damage: StoreDamage) {
-        if isAccepted {
-            guard told.withLock({ $0.count < 100 && $0.insert(damage.what).inserted }) else { return }
-            return logger.error("damaged data is used", ["path": .text(damage.path), "what": .text(damage.what)])
-        }
         // The thread that comes first ends all others.
         let isFirst = hasEnded.withLock { hasEnded in
             defer { hasEnded = true }

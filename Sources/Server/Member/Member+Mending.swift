@@ -12,19 +12,10 @@ extension Member {
     /// Raft takes a snapshot for the word of a leader. One that was only asked for says so, and no running member looks at it.
     static let mendingMark = Bytes("mend".utf8)
 
-    /// The other member fetches a whole store if that is too little.
-    static let revisionBytesMax = 7 << 20
-
     func sendRevisions(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
-        let words = String(decoding: body, as: UTF8.self).split(separator: " ", omittingEmptySubsequences: false)
-        guard words.count == 2, let from = Hexadecimal.decode(String(words[0])), let to = Hexadecimal.decode(String(words[1])) else {
-            return answer(.error(400, "want two keys"))
-        }
         whenStored { [weak self] in
             guard let self, !isStopped else { return answer(.error(503, "server stopped")) }
-            let list = try? store.revisions(from: from, to: to, bytesMax: Member.revisionBytesMax)
-            guard let list else { return answer(.error(409, "these revisions are damaged here, too, or too many")) }
-            answer(PeerPageAnswer(contentType: "application/octet-stream", body: list))
+            answer(.revisions(requestedBy: body, read: store.revisions))
         }
     }
 
@@ -41,5 +32,26 @@ extension Member {
         message.snapshot = Snapshot(metadata: SnapshotMetadata(index: index, term: 0, confState: raft.confState))
         sendStore(message)
         answer(PeerPageAnswer(202, contentType: "text/plain", body: []))
+    }
+}
+
+extension PeerPageAnswer {
+    /// The other member fetches a whole store if that is too little.
+    private static let revisionBytesMax = 7 << 20
+
+    /// The response to POST /covey/revisions.
+    static func revisions(
+        requestedBy body: Bytes, read: (_ from: Bytes, _ to: Bytes, _ bytesMax: Int) throws -> Bytes?
+    ) -> PeerPageAnswer {
+        let words = String(decoding: body, as: UTF8.self).split(separator: " ", omittingEmptySubsequences: false)
+        guard words.count == 2, let from = Hexadecimal.decode(String(words[0])), let to = Hexadecimal.decode(String(words[1])) else {
+            return .error(400, "want two keys")
+        }
+        do {
+            guard let list = try read(from, to, revisionBytesMax) else {
+                return .error(409, "these revisions are damaged here, too, or too many")
+            }
+            return PeerPageAnswer(contentType: "application/octet-stream", body: list)
+        } catch { return .error(500, "\(error)") }
     }
 }

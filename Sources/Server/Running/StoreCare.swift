@@ -19,8 +19,6 @@ final class StoreCare {
     private var isOpen = false
     private var scrubbing: StoreScrubbing?
     private var saving: IndexSaving?
-    /// What is damaged and could not be mended; nil when the store is whole.
-    private var accepted: String?
     /// The program is to take its own place when the loop has ended.
     private(set) var beginsAnew = false
 
@@ -60,15 +58,7 @@ final class StoreCare {
         mending = nil
         switch outcome {
         case .mended(let by): log(.warn, "the store is whole again", [("by", by)])
-        case .accepted(let what):
-            accepted = what
-            directory.note(damage: what)
-            log(
-                .error, "parts of the store are damaged, and no other member has them; they are used as they are",
-                [("what", what), ("next", "write these keys again, or restore them from a backup; then compact")])
-        case .hopeless(let what):
-            return "\(directory.storePath) is damaged: \(what). No other member can send its store. Restore a backup (covey restore, "
-                + "etcdutl snapshot restore), or give the member new data: covey member rebuild"
+        case .hopeless(let what): return "\(directory.storePath) is damaged: \(what)"
         }
         return nil
     }
@@ -79,7 +69,7 @@ final class StoreCare {
     func watch(_ directory: BootDirectory) throws(BootError) -> DamageWatch {
         try directory.beginTrial()
         isOpen = true
-        let store = DamagedStore(directory.directory, isAccepted: accepted != nil, logger)
+        let store = DamagedStore(directory.directory, logger)
         return DamageWatch { store.found($0) }
     }
 
@@ -87,11 +77,11 @@ final class StoreCare {
     func begin(_ member: Member, scrubInterval: UInt64, stop: @escaping () -> Void) {
         loop.schedule(after: Self.trialTime) { [weak self] in self?.end() }
         saving = IndexSaving(member) { [weak self] in self?.log(.info, $0, $1) }
-        guard scrubInterval > 0, accepted == nil else { return }
+        guard scrubInterval > 0 else { return }
         scrubbing = StoreScrubbing(member, every: scrubInterval, { [weak self] in self?.log(.info, $0, $1) }) { [weak self] damage in
             guard let self, let directory else { return }
             // Nobody has read it yet, so that the others can take over in peace.
-            DamagedStore(directory.directory, isAccepted: false, logger).note(damage)
+            DamagedStore(directory.directory, logger).note(damage)
             beginsAnew = true
             stop()
         }
@@ -100,6 +90,6 @@ final class StoreCare {
     /// The process has shown that it can live with the store.
     func end() {
         // If the file stays, the store is looked through once more.
-        if isOpen, accepted == nil { try? directory?.endTrial() }
+        if isOpen { try? directory?.endTrial() }
     }
 }

@@ -4,8 +4,8 @@
 //     revisions  are fetched one by one, and written over the damaged ones
 //     the rest   takes a whole store, which another member sends as it sends snapshots
 //
-// If nobody can help, damaged revisions are used as they are, as etcd would, and told. A store whose structure is damaged is not
-// opened.
+// Until the store is repaired the member is not opened, so it does not serve, apply, lead, send its store or report hashes. It only
+// hands out its intact revisions, and keeps asking the other members. Only `covey util accept-damage` accepts damage.
 
 import DiskLog
 import FileFormats
@@ -19,8 +19,7 @@ import Systemd
 final class StoreMending: NobodyAtHome {
     enum Outcome {
         case mended(by: String)
-        /// Only revisions are damaged, and nobody has them.
-        case accepted(String)
+        /// There is no other Covey member to ask.
         case hopeless(String)
     }
 
@@ -69,7 +68,29 @@ final class StoreMending: NobodyAtHome {
 
     func start() {
         log("the store is damaged", [("what", findings.summary), ("other-members", "\(others.count)")])
+        directory.note(damage: findings.summary)
+        attempt()
+    }
+
+    private func attempt() {
+        guard !isOver else { return }
+        (lists, asked, isIncomplete) = ([], 0, false)
         askForRevisions()
+    }
+
+    /// What an operator can do while no other member helps.
+    private var advice: String {
+        let rebuild =
+            "if another member has intact data, start it, or rebuild this member (covey member rebuild); "
+            + "otherwise restore a backup (covey restore, etcdutl snapshot restore)"
+        guard findings.rest == nil else { return rebuild }
+        return rebuild + ", or stop this member and review the damaged keys with: covey util accept-damage \(directory.directory.root)"
+    }
+
+    override func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard case .revisions(let body) = page, findings.rest == nil, !isOver else { return super.page(page, answer) }
+        let path = directory.storePath
+        answer(.revisions(requestedBy: body) { try StoreMend.revisions(in: path, from: $0, to: $1, bytesMax: $2) })
     }
 
     private func finish(_ outcome: Outcome) {
@@ -129,7 +150,6 @@ final class StoreMending: NobodyAtHome {
 
     private func askForStore() {
         asked = 0
-        isIncomplete = false
         askNextForStore()
     }
 
@@ -161,12 +181,13 @@ final class StoreMending: NobodyAtHome {
     }
 
     private func nobodyHelps() {
-        if findings.rest == nil { return finish(.accepted(findings.summary)) }
-        guard isIncomplete else { return finish(.hopeless(findings.summary)) }
-        let wait = "waiting for a member that can send its store"
-        if told.insert(wait).inserted { log(wait, [("what", findings.summary)]) }
-        try? ServiceManager().status("the store is damaged: waiting for a member that can send its own")
-        transport.loop.schedule(after: Self.pause) { [weak self] in self?.askForStore() }
+        guard isIncomplete else { return finish(.hopeless("\(findings.summary). No other member can repair it. Next: \(advice)")) }
+        let wait = "the store is damaged; waiting for a member that can repair it"
+        if told.insert(wait).inserted { log(wait, [("what", findings.summary), ("next", advice)]) }
+        // Without systemd there is nobody to notify, and the log has the same message.
+        try? ServiceManager().status(wait)
+        try? ServiceManager().watchdog()
+        transport.loop.schedule(after: Self.pause) { [weak self] in self?.attempt() }
     }
 
     override func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
@@ -174,8 +195,8 @@ final class StoreMending: NobodyAtHome {
             return log("a store was not used", [("from", "\(message.from)"), ("path", database.path)])
         }
         do throws(BootError) { try directory.take(snapshot, folder) } catch {
-            log("the received store cannot take the place of the damaged one", [("error", "\(error)")])
-            return askNextForStore()
+            // `wait` goes on to the next member.
+            return log("the received store cannot take the place of the damaged one", [("error", "\(error)")])
         }
         finish(.mended(by: "the store of member \(others.first { $0.id == message.from }?.name ?? "\(message.from)")"))
     }

@@ -9,21 +9,28 @@ extension LMDBStore {
     /// The records of the table of keys with from <= key < to, for another member. Nil when they are damaged here, too, or are more
     /// than `bytesMax`.
     package func revisions(from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
-        let environment = environment
-        let reader = try environment.acquireReader()
-        defer { environment.release(reader) }
+        try environment.revisions(from: from, to: to, bytesMax: bytesMax)
+    }
+}
+
+extension Environment {
+    fileprivate func revisions(from: Bytes, to: Bytes, bytesMax: Int, takesDamaged: Bool = false) throws(StoreError) -> Bytes? {
+        let reader = try acquireReader()
+        defer { release(reader) }
         reader.isWary = true
         var pairs: [LongKeys.Pair] = []
-        var bytes = 0
+        var (bytes, isUsable) = (0, true)
         let walk = TableWalk(reader, .key, from: from)
         while walk.next({ key, value in
+            // Damage in the record that ends the range does not matter.
             if key.compare(to.rawSpan) >= 0 { return false }
             bytes += key.byteCount + value.byteCount
-            if bytes <= bytesMax { pairs.append(LongKeys.Pair(key: Bytes(key), value: Bytes(value))) }
-            return bytes <= bytesMax && !reader.hasMetDamage
+            isUsable = bytes <= bytesMax && (takesDamaged || !reader.hasMetDamage)
+            if isUsable { pairs.append(LongKeys.Pair(key: Bytes(key), value: Bytes(value))) }
+            return isUsable
         }) {}
         walk.finish()
-        return reader.hasMetDamage || bytes > bytesMax ? nil : LongKeys.encode(pairs)
+        return isUsable ? LongKeys.encode(pairs) : nil
     }
 }
 
@@ -35,7 +42,29 @@ extension DamagedRevisions {
     package func isMended(by list: Bytes) -> Bool { LongKeys.decode(list.rawSpan).map(\.key) == keys }
 }
 
+/// For a store that is not open, and whose structure `StoreExamination` has found intact.
 package enum StoreMend {
+    /// The same as `LMDBStore.revisions`. Members that are damaged in different places repair each other with it.
+    package static func revisions(in directory: String, from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
+        try Environment(directory, mapBytes: StoreOptions().mapBytes, creating: false).revisions(from: from, to: to, bytesMax: bytesMax)
+    }
+
+    /// Gives damaged records new checksums, so that their present bytes count as correct. Only an operator may decide that.
+    package static func accept(_ damaged: [DamagedRevisions], in directory: String) throws(StoreError) {
+        try write(records(damaged, in: directory), into: directory)
+    }
+
+    private static func records(_ damaged: [DamagedRevisions], in directory: String) throws(StoreError) -> [Bytes] {
+        let environment = try Environment(directory, mapBytes: StoreOptions().mapBytes, creating: false)
+        var lists: [Bytes] = []
+        for gap in damaged {
+            let list = try environment.revisions(from: gap.range.from, to: gap.range.to, bytesMax: .max, takesDamaged: true)
+            guard let list, gap.isMended(by: list) else { throw .damaged(path: directory, what: "damaged revisions are out of order") }
+            lists.append(list)
+        }
+        return lists
+    }
+
     /// Writes other members' records over damaged ones, all or none. The store must not be open.
     package static func write(_ lists: [Bytes], into folder: String) throws(StoreError) {
         let environment = try Environment(folder, mapBytes: StoreOptions().mapBytes, creating: false)
