@@ -38,6 +38,11 @@ struct ClusterTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
+    func `defects that etcd has fixed do not occur`() throws {
+        try run("regressions.py")
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `further loops answer what the member would, and nothing that it would refuse`() throws {
         try run("loops.py", ["--jobs", "2"])
     }

@@ -1,0 +1,558 @@
+"""Reproduces defects that etcd has fixed, to show that Covey does not have them.
+
+    regressions.py [--covey "PATH server"] [--jobs N] [SCENARIO...]
+
+With `--subject etcd35` the scenarios run against etcd 3.5.1, where those for later fixes must fail.
+"""
+
+import base64
+import hashlib
+import hmac
+import http.client
+import http.server
+import json
+import os
+import queue
+import re
+import socket
+import struct
+import subprocess
+import threading
+
+from cluster import CHANNEL, CLIENT_PORT, HERE, PEER_PORT, Failure, expect, grpc, scenario_main, until, words
+from websocket import TEXT, Socket
+
+DENIED = "PERMISSION_DENIED etcdserver: permission denied"
+INVALID_TOKEN = "UNAUTHENTICATED etcdserver: invalid auth token"
+NO_SPACE = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
+READ, WRITE, READWRITE = 0, 1, 2
+GET, ACTIVATE, DEACTIVATE = 0, 1, 2
+NOSPACE = 1
+DELETE_EVENT = 1
+QUICK = ["--bcrypt-cost", "4"]
+SHORT_LOG = {"covey": QUICK + ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]}
+
+
+# Helpers
+
+def start(stage, size=1, flags=()):
+    return stage.cluster(size, flags={"all": QUICK + list(flags)})
+
+
+def login(node, name):
+    return (("token", node.call("Auth/Authenticate", name=name, password="password of " + name).token),)
+
+
+def enable_auth(node):
+    """Returns the metadata of root and of a user who may read and write u/*, read the key r, and write the key w."""
+    for name in ("root", "user"):
+        node.call("Auth/UserAdd", name=name, password="password of " + name)
+        node.call("Auth/RoleAdd", name=name)
+        node.call("Auth/UserGrantRole", user=name, role=name)
+    for kind, key, end in ((READWRITE, b"u/", b"u0"), (READ, b"r", b""), (WRITE, b"w", b"")):
+        node.call("Auth/RoleGrantPermission", name="user", perm=dict(permType=kind, key=key, range_end=end))
+    node.call("Auth/AuthEnable")
+    return login(node, "root"), login(node, "user")
+
+
+def put(key, **fields):
+    return {"request_put": dict(key=key, value=b"v", **fields)}
+
+
+def read(key, **fields):
+    return {"request_range": dict(key=key, **fields)}
+
+
+def nested(*operations):
+    return {"request_txn": dict(success=operations)}
+
+
+def restart(node, flags=()):
+    node.kill()
+    node.start(flags=flags)
+    until("%s serves again" % node.name, lambda: node.http("/health")[0] == 200)
+
+
+def outrun_the_log(leader, count, metadata=()):
+    """Writes entries that the leader then drops from its log. It drops only what its store has committed, and a physical
+    compaction waits for that."""
+    for number in range(count):
+        leader.put("u/1", number, metadata=metadata)
+    leader.call("KV/Compact", revision=1, physical=True, metadata=metadata)
+
+
+def post_to_peer(node, path, body):
+    """Sends a request to the peer port as another member would. Returns the status and the body of the response."""
+    connection = http.client.HTTPConnection(node.host, PEER_PORT, timeout=20)
+    try:
+        connection.request("GET", "/members")
+        response = connection.getresponse()
+        response.read()
+        headers = {"X-Etcd-Cluster-ID": response.getheader("X-Etcd-Cluster-ID"), "X-Min-Cluster-Version": "3.0.0",
+                   "X-Server-Version": json.loads(node.http("/version")[1])["etcdcluster"]}
+        connection.request("POST", path, body, headers)
+        response = connection.getresponse()
+        return response.status, response.read()
+    finally:
+        connection.close()
+
+
+def varint(number):
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + varint(number >> 7)
+
+
+def field(number, value):
+    """Encodes one protobuf field, for messages that only members exchange."""
+    if isinstance(value, int):
+        return varint(number << 3) + varint(value)
+    return varint(number << 3 | 2) + varint(len(value)) + value
+
+
+def tool(stage, name, *arguments, stdin="", environment=None):
+    """Runs `ctl` or `util` of the kind under test."""
+    programs = stage.programs
+    command = [programs.covey, name] if programs.subject == "covey" else [
+        os.path.join(programs.tools35, {"ctl": "etcdctl", "util": "etcdutl"}[name])]
+    return subprocess.run(
+        command + list(arguments), input=stdin, capture_output=True, text=True, timeout=60, env={**os.environ, **(environment or {})})
+
+
+class WatchStream:
+    """One watch stream, driven request by request."""
+
+    def __init__(self, node, metadata=()):
+        self.request, self.requests = node.type("Watch/Watch"), queue.Queue()
+        self.responses = node.stream("Watch/Watch", iter(self.requests.get, None), metadata=metadata, seconds=30)
+
+    def send(self, **request):
+        self.requests.put(self.request(**request))
+
+    def create(self, **fields):
+        self.send(create_request=fields)
+        return self.next()
+
+    def next(self):
+        return next(self.responses)
+
+    def close(self):
+        self.requests.put(None)
+        self.responses.cancel()
+
+
+# Authentication and permissions
+
+def transactions_need_every_permission(stage):
+    """CVE-2026-33343 (nested transactions), etcd 21681 and 21685 (prev_kv and leases of puts in transactions)."""
+    node = start(stage)[1]
+    root, user = enable_auth(node)
+    lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
+    revision = node.put("secret", "1", lease=lease, metadata=root).header.revision
+    forbidden = [
+        put(b"secret"), read(b"secret"), read(b"r", range_end=b"\0"), {"request_delete_range": dict(key=b"secret")},
+        {"request_delete_range": dict(key=b"w", prev_kv=True)}, put(b"w", prev_kv=True), put(b"u/1", lease=lease),
+        {"request_txn": dict(compare=[dict(key=b"secret")])}, {"request_txn": dict(compare=[dict(key=b"r", range_end=b"t")])}]
+    for operation in forbidden:
+        for depth in range(4):
+            for branch in ("success", "failure"):
+                node.refused(DENIED, "KV/Txn", metadata=user, **{branch: [put(b"u/2"), operation]})
+            operation = {"request_txn": {("success", "failure")[depth % 2]: [operation]}}
+    expect(node.call("KV/Range", key=b"r", metadata=root).header.revision == revision, "a refused transaction wrote")
+    node.call("KV/Txn", success=[nested(nested(put(b"u/1", prev_kv=True), put(b"w"), read(b"r")))], metadata=user)
+
+
+def every_method_checks_its_caller(stage):
+    """CVE-2026-33413 and etcd 14663; 21550, 21815 and 20802 (what stays open). New methods are covered automatically."""
+    node = start(stage)[1]
+    _, user = enable_auth(node)
+    key = dict(key=b"secret")
+    leader = dict(leader=dict(name=b"e", key=b"secret", rev=1))
+    requests = {
+        "Range": key, "RangeStream": key, "Put": key, "DeleteRange": key, "Unlock": key, "Txn": dict(success=[put(b"secret")]),
+        "Watch": dict(create_request=key), "Lock": dict(name=b"l"), "Campaign": dict(name=b"e"), "Proclaim": leader, "Resign": leader,
+        "Alarm": dict(action=ACTIVATE, alarm=NOSPACE), "UserGet": dict(name="root"), "RoleGet": dict(role="root")}
+    for_everybody = {"Authenticate", "AuthStatus"}
+    for_users = {"MemberList", "Status", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "List"}
+
+    def outcome(method, metadata):
+        request, response = stage.programs.methods[method]
+        call = node.open().stream_stream(
+            method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
+        responses = call(iter([request(**requests.get(method.rsplit("/", 1)[1], {}))]), metadata=metadata, timeout=10)
+        try:
+            return getattr(next(responses), "cancel_reason", "served")
+        except grpc.RpcError as error:
+            return words(error)
+        finally:
+            responses.cancel()
+
+    wrong = []
+    methods = [m for m in sorted(stage.programs.methods) if not m.startswith(("/grpc.health.", "/coveyagentpb."))]
+    for method in methods:
+        name = method.rsplit("/", 1)[1]
+        anonymous, as_user = outcome(method, ()), outcome(method, user)
+        if ("user name is empty" in anonymous) == (name in for_everybody):
+            wrong.append("%s without a token: %s" % (method, anonymous))
+        if ("permission denied" in as_user) == (name in for_everybody | for_users):
+            wrong.append("%s as a user: %s" % (method, as_user))
+    expect(not wrong, "\n".join(wrong))
+    node.call("Maintenance/Alarm", action=GET, metadata=user)
+    node.refused("INVALID_ARGUMENT etcdserver: user name is empty", "Maintenance/Alarm", action=GET)
+    return "%d methods" % len(methods)
+
+
+def leases_are_guarded_by_their_keys(stage):
+    """CVE-2023-32082 (etcd 15815); the lease calls of CVE-2026-33413."""
+    node = start(stage)[1]
+    root, user = enable_auth(node)
+    lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
+    for key in ("u/1", "secret"):
+        node.put(key, "1", lease=lease, metadata=root)
+    node.refused(DENIED, "Lease/LeaseTimeToLive", ID=lease, keys=True, metadata=user)
+    node.refused(DENIED, "Lease/LeaseRevoke", ID=lease, metadata=user)
+    renewal = node.stream("Lease/LeaseKeepAlive", iter([node.type("Lease/LeaseKeepAlive")(ID=lease)]), metadata=user, seconds=10)
+    expect(renewal.code() == grpc.StatusCode.PERMISSION_DENIED, "the renewal ended with %s" % renewal.code())
+    node.call("KV/DeleteRange", key=b"secret", metadata=root)
+    expect(node.call("Lease/LeaseTimeToLive", ID=lease, keys=True, metadata=user).keys == [b"u/1"], "readable keys are listed")
+
+
+def watches_need_permission_for_their_whole_range(stage):
+    """GHSA-xg4h-6gfc-h4m8 (open-ended watch); etcd 14563 (a refusal must not name watch 0); 14547 (its reason)."""
+    node = start(stage)[1]
+    root, user = enable_auth(node)
+    stream = WatchStream(node, user)
+    expect(not stream.create(key=b"r").canceled, "the permitted key can be watched")
+    for key, end in ((b"r", b"\0"), (b"r", b"s"), (b"u/", b"\0"), (b"", b"\0"), (b"w", b"")):
+        response = stream.create(key=key, range_end=end)
+        expect(response.canceled and "permission denied" in response.cancel_reason, "%r to %r can be watched" % (key, end))
+        expect(response.watch_id == -1, "the refusal names watch %d" % response.watch_id)
+    for key in ("secret", "r"):
+        node.put(key, "1", metadata=root)
+    expect([e.kv.key for e in stream.next().events] == [b"r"], "watch 0 continues, with its own key only")
+    response = WatchStream(node, (("token", "abcdefghijklmnop.1"),)).create(key=b"r")
+    expect(response.canceled and "invalid auth token" in response.cancel_reason, "an unknown token: %s" % response)
+
+
+def invalid_grants_are_refused(stage):
+    """etcd 15619 (empty permission ranges) and 13086 (a grant without a permission)."""
+    node = start(stage)[1]
+    node.call("Auth/RoleAdd", name="r")
+    node.refused("INVALID_ARGUMENT etcdserver: permission not given", "Auth/RoleGrantPermission", name="r")
+    for key, end in ((b"", b""), (b"b", b"a"), (b"b", b"b")):
+        node.refused(
+            "INVALID_ARGUMENT etcdserver: invalid auth management", "Auth/RoleGrantPermission", name="r", perm=dict(key=key, range_end=end))
+
+
+def incomplete_tokens_are_refused_and_no_secret_is_logged(stage):
+    """etcd 15676 (a JWT without a user or a revision); 20942, 21993 and CVE-2021-28235 (tokens and passwords in logs)."""
+    c = stage.unstarted(1)
+    secret = os.path.join(c.directory, "secret")
+    with open(secret, "w") as file:
+        file.write("the signing key")
+    c.extra = {"all": QUICK + ["--log-level", "debug", "--auth-token", "jwt,sign-method=HS256,priv-key=" + secret]}
+    node = c.start()[1]
+    root, user = enable_auth(node)
+
+    def token(claims, key=b"the signing key"):
+        def encode(data):
+            return base64.urlsafe_b64encode(data).rstrip(b"=")
+        text = encode(b'{"alg":"HS256","typ":"JWT"}') + b"." + encode(json.dumps({"exp": 1 << 40, **claims}).encode())
+        return (text + b"." + encode(hmac.new(key, text, hashlib.sha256).digest())).decode()
+
+    complete = dict(username="root", revision=node.call("Auth/AuthStatus", metadata=root).authRevision)
+    node.get("r", metadata=(("token", token(complete)),))
+    invalid = [token(complete, b"another key")] + [token(claims) for claims in (
+        dict(username="root"), dict(revision=1000), dict(username=1, revision=1000), dict(username="root", revision="x"))]
+    for text in invalid:
+        node.refused(INVALID_TOKEN, "KV/Range", key=b"r", metadata=(("token", text),))
+    node.refused("INVALID_ARGUMENT etcdserver: authentication failed, invalid user ID or password",
+                 "Auth/Authenticate", name="root", password="password of nobody")
+    node.stop()
+    for text in invalid + [root[0][1], user[0][1], "password of"]:
+        expect(text not in node.log(), "the log contains " + text)
+
+
+def websockets_accept_bearer_tokens(stage):
+    """etcd 21935."""
+    node = start(stage)[1]
+    _, user = enable_auth(node)
+    for header in ("Sec-WebSocket-Protocol: Bearer, ", "Authorization: Bearer "):
+        for token, is_valid in ((user[0][1], True), ("abcdefghijklmnop.1", False)):
+            client = Socket(CLIENT_PORT, "/v3/watch", header + token, host=node.host)
+            client.send(TEXT, json.dumps({"create_request": {"key": base64.b64encode(b"r").decode()}}))
+            result = client.expect_json()["result"]
+            expect(result.get("canceled", False) != is_valid, "%s%s: %s" % (header, token, result))
+
+
+def revoked_certificates_are_refused_by_every_listener(stage):
+    """GHSA-3wh4-j44w-pg92: the gRPC listener ignored the revocation list when HTTP had a listener of its own."""
+    c = stage.unstarted(1, tls=True)
+    node, ca, http_port = c[1], c.certificates, CLIENT_PORT + 10
+    ca.issue("revoked")
+    with open(ca.path("ca.conf"), "w") as file:
+        file.write("[ca]\ndefault_ca=own\n[own]\ndatabase=%s\ndefault_md=sha256\ndefault_crl_days=1\n" % ca.path("index"))
+    open(ca.path("index"), "w").close()
+    as_ca = ["ca", "-config", ca.path("ca.conf"), "-cert", ca.authority, "-keyfile", ca.path("authority.key")]
+    ca.openssl(*as_ca, "-revoke", ca.path("revoked.pem"))
+    ca.openssl(*as_ca, "-gencrl", "-out", ca.path("crl.pem"))
+    node.start("new", [node], [
+        "--client-crl-file", ca.path("crl.pem"), "--listen-client-http-urls", "https://%s:%d" % (node.host, http_port)])
+
+    def over_grpc(name):
+        with ca.channel("%s:%d" % (node.host, CLIENT_PORT), CHANNEL, name) as channel:
+            return channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=10)
+
+    def over_http(name):
+        connection = http.client.HTTPSConnection(node.host, http_port, timeout=10, context=ca.context(name))
+        connection.request("GET", "/version")
+        return connection.getresponse().status == 200
+
+    for request in (over_grpc, over_http):
+        until("a valid certificate is accepted " + request.__name__, lambda: request("client"))
+        try:
+            request("revoked")
+        except (grpc.RpcError, OSError):
+            continue
+        raise Failure("a revoked certificate is accepted " + request.__name__)
+
+
+def permissions_survive_a_snapshot_and_a_restart(stage):
+    """etcd 14571 and 13205 (permissions and tokens after a snapshot), 14409 (after a restart)."""
+    c = stage.cluster(3, flags=SHORT_LOG)
+    leader, behind = c.leader(), c.followers()[0]
+    behind.kill()
+    root, _ = enable_auth(leader)
+    outrun_the_log(leader, 50, root)
+    for step in ("a snapshot", "a restart"):
+        restart(behind)
+        until("a snapshot is installed", lambda: '"applied snapshot"' in behind.log())
+        user = login(behind, "user")
+        leader.put("u/2", step, metadata=user)
+        expect(behind.get("u/2", metadata=user) == step.encode(), "a permitted write is missing after " + step)
+        behind.refused(DENIED, "KV/Range", key=b"secret", metadata=user)
+
+
+# Transactions and alarms
+
+def a_full_store_serves_what_needs_no_space(stage):
+    """etcd 14884 (transactions without puts), 13476 (excluding an alarm of several members), 20790 (the reported quota)."""
+    expect(start(stage)[1].status().dbSizeQuota == 2 << 30, "the default quota is reported")
+    node = start(stage, flags=["--quota-backend-bytes", "1"])[1]
+    node.refused(NO_SPACE, "KV/Put", key=b"k")
+    node.call("Maintenance/Alarm", action=ACTIVATE, alarm=NOSPACE, memberID=7)
+    until("two alarms are raised", lambda: len(node.call("Maintenance/Alarm", action=GET).alarms) == 2)
+    for operation in (read(b"k"), nested(read(b"k")), {"request_delete_range": dict(key=b"k")}):
+        node.call("KV/Txn", success=[operation])
+    expect((node.http("/health")[0], node.http("/health?exclude=NOSPACE")[0]) == (503, 200), "both alarms are excluded")
+
+
+def entries_without_effect_count_as_applied(stage):
+    """etcd 14429 (alarm list) and 13946 (failed requests): the applied index stayed behind a snapshot, and the next start failed."""
+    node = start(stage, flags=["--snapshot-count", "3"])[1]
+    root, user = enable_auth(node)
+    lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
+    node.put("secret", "1", lease=lease, metadata=root)
+    for _ in range(20):
+        node.refused(DENIED, "KV/Put", key=b"u/1", lease=lease, metadata=user)
+    restart(node)
+    root = login(node, "root")
+    for _ in range(20):
+        node.call("Maintenance/Alarm", action=GET, metadata=root)
+    restart(node)
+    expect(node.get("secret", metadata=login(node, "root")) == b"1", "the data is there")
+
+
+# Watches and compaction
+
+def watches_continue_across_a_snapshot(stage):
+    """etcd 15271 (a watch went back in time), 20290 (a watch from a future revision received older events)."""
+    c = stage.cluster(3, flags=SHORT_LOG)
+    leader, behind = c.leader(), c.followers()[0]
+    revision = leader.put("u/0", "1").header.revision
+    behind.get("u/0")
+    # More entries than the leader sends without an acknowledgement (512), so that the rest must come in a snapshot.
+    missed = 600
+    current, future = WatchStream(behind), WatchStream(behind)
+    current.create(key=b"u/", range_end=b"u0")
+    future.create(key=b"u/", range_end=b"u0", start_revision=revision + missed + 2)
+    behind.pause()
+    outrun_the_log(leader, missed)
+    behind.resume()
+    until("a snapshot is installed", lambda: '"applied snapshot"' in behind.log())
+    for key in ("u/1", "u/2"):
+        last = leader.put(key, "1").header.revision
+    seen = []
+    while last not in seen:
+        seen += [e.kv.mod_revision for e in current.next().events]
+    expect(seen == list(range(revision + 1, last + 1)), "the watch saw revisions %s" % seen)
+    expect([e.kv.key for e in future.next().events] == [b"u/2"], "the watch from a future revision saw older events")
+
+
+def a_deletion_at_the_compacted_revision_is_kept(stage):
+    """etcd 18089 and 19179 (a watch from that revision missed it), 17780 (the revision went back after a crash)."""
+    node = start(stage)[1]
+    node.put("k", "1")
+    revision = node.call("KV/DeleteRange", key=b"k").header.revision
+    node.call("KV/Compact", revision=revision, physical=True)
+    for step in ("the compaction", "a restart"):
+        expect(node.call("KV/Range", key=b"k").header.revision == revision, "the revision changed after " + step)
+        stream = WatchStream(node)
+        stream.create(key=b"k", start_revision=revision)
+        try:
+            events = [(e.type, e.kv.mod_revision) for e in stream.next().events]
+        except grpc.RpcError as error:
+            events = words(error)
+        expect(events == [(DELETE_EVENT, revision)], "after %s the watch saw %s" % (step, events))
+        restart(node)
+
+
+def a_negative_start_revision_is_refused(stage):
+    """etcd 20709."""
+    node = start(stage)[1]
+    node.put("k", "1")
+    response = WatchStream(node).create(key=b"k", start_revision=-1)
+    expect(response.canceled and "compacted" in response.cancel_reason, "the response is %s" % response)
+
+
+def progress_follows_the_events_of_a_watch(stage):
+    """etcd 15220 (a requested notification overtook events), 17566 (none for a watch without events), 20066 (the watcher gauge)."""
+    node = start(stage)[1]
+    for number in range(50):
+        revision = node.put("k", number).header.revision
+    for key, count in ((b"k", 50), (b"idle", 0)):
+        stream, seen, is_done = WatchStream(node), 0, threading.Event()
+        stream.send(create_request=dict(key=key, start_revision=1))
+
+        def ask():
+            # A request is dropped while the watch is catching up.
+            while not is_done.is_set():
+                stream.send(progress_request={})
+                is_done.wait(0.01)
+        asker = threading.Thread(target=ask, daemon=True)
+        asker.start()
+        while (response := stream.next()).created or response.events:
+            seen += len(response.events)
+        is_done.set()
+        asker.join()
+        expect((seen, response.header.revision) == (count, revision), "progress to %d after %d events" % (response.header.revision, seen))
+        stream.send(cancel_request=dict(watch_id=0))
+        stream.close()
+    until("no stream is left", lambda: node.metric("etcd_debugging_mvcc_watch_stream_total") == 0)
+    expect(node.metric("etcd_debugging_mvcc_watcher_total") == 0, "the watcher gauge is not zero")
+
+
+# Members
+
+def learners(node):
+    return [member.ID for member in node.call("Cluster/MemberList").members if member.isLearner]
+
+
+def a_learner_stays_one_until_it_is_promoted(stage):
+    """etcd 21737 (an update promoted it), 19563 and 20797 (the promotion was not stored)."""
+    c = start(stage, flags=["--snapshot-count", "3"])
+    learner = c.add(2, learner=True)
+    until("the learner has joined", lambda: learner.rejoin() or learner.status().isLearner)
+    c[1].call("Cluster/MemberUpdate", ID=learner.member, peerURLs=[learner.peer_url])
+    expect(learners(c[1]) == [learner.member], "the update promoted the learner")
+    restart(c[1])
+    expect(learners(c[1]) == [learner.member], "the update promoted the learner in the store")
+    c.promote(learner, via=c[1])
+    for number in range(20):
+        c[1].put("k", number)
+    for node in c:
+        restart(node)
+        expect(learners(node) == [], "%s forgot the promotion" % node.name)
+
+
+def force_new_cluster_removes_voters_and_learners(stage):
+    """etcd 20896 and 12288 (a learner that only a snapshot names), 20339 (a member whose addition was the last entry)."""
+    c = start(stage, flags=["--snapshot-count", "3"])
+    node = c[1]
+    for port, is_learner, later_writes in ((1, True, 20), (2, False, 0)):
+        node.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:%d" % port], isLearner=is_learner)
+        for number in range(later_writes):
+            node.put("k", number)
+        for flags in (["--force-new-cluster"], []):
+            restart(node, flags)
+            members = node.call("Cluster/MemberList", linearizable=True).members
+            expect([member.name for member in members] == [node.name], "the members are %s" % members)
+    expect(node.get("k") == b"19", "the data is there")
+
+
+def requests_of_peers_are_bounded(stage):
+    """etcd 22147 (bodies of lease requests) and 22145 (the message in front of a snapshot)."""
+    node = start(stage)[1]
+    for path in ("/leases", "/leases/internal"):
+        status, _ = post_to_peer(node, path, bytes((1 << 20) + 1))
+        expect(status == 413, "%s answered %d" % (path, status))
+    status, body = post_to_peer(node, "/raft/snapshot", struct.pack(">Q", (64 << 20) + 1))
+    expect(status == 400 and b"too long" in body, "a long snapshot message: %d %r" % (status, body))
+
+
+def a_joining_member_follows_no_redirect(stage):
+    """etcd 16986."""
+    c = stage.unstarted(2)
+    paths = []
+
+    class Redirect(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            paths.append(self.path)
+            self.send_response(404 if self.path == "/elsewhere" else 302)
+            self.send_header("Location", c[1].peer_url + "/elsewhere")
+            self.send_header("Content-Length", "0")
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+    server = http.server.ThreadingHTTPServer((c[1].host, PEER_PORT), Redirect)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    c[2].start("existing", list(c))
+    until("it gives up or asks again", lambda: not c[2].running or len(paths) > 1)
+    expect(set(paths) == {"/members"}, "it requested %s" % paths)
+
+
+def spellings_of_an_ipv6_address_are_one_peer(stage):
+    """etcd 15187."""
+    start(stage, flags=["--initial-cluster", "n1=http://[0:0::0001]:1", "--initial-advertise-peer-urls", "http://[::1]:1"])
+
+
+# Tools
+
+def tools_handle_their_arguments(stage):
+    """etcd 21403 (single quotes), 21769 (a missing file), 20121 (options in the environment), 14434 (move-leader with several
+    endpoints), 21532 (--cluster with authentication)."""
+    c = start(stage, 2)
+    leader, follower = c.leader(), c.followers()[0]
+    endpoints = {"ETCDCTL_ENDPOINTS": follower.client_url + "," + leader.client_url}
+
+    def ctl(*arguments, stdin=""):
+        done = tool(stage, "ctl", *arguments, stdin=stdin, environment=endpoints)
+        expect(done.returncode == 0, "%s: %s" % (" ".join(arguments), done.stderr))
+        return done.stdout + done.stderr
+    ctl("txn", stdin="\nput k 'a quoted value'\n\n\n")
+    expect(leader.get("k") == b"a quoted value", "the value is %r" % leader.get("k"))
+    missing = os.path.join(c.directory, "missing")
+    for arguments in (["snapshot", "status", missing], ["hashkv", missing], ["defrag", "--data-dir", missing]):
+        done = tool(stage, "util", *arguments)
+        expect(done.returncode == 1 and missing in done.stderr and not os.path.exists(missing), "%s: %s" % (arguments, done))
+    expect(ctl("endpoint", "health").count("is healthy") == 2, "both endpoints are healthy")
+    ctl("move-leader", "%x" % follower.id)
+    expect(c.leader() is follower, "the leadership has moved")
+    enable_auth(follower)
+    status = ctl("endpoint", "status", "--cluster", "--user", "root:password of root")
+    expect(all(node.client_url in status for node in c), "the status is " + status)
+
+
+SCENARIOS = [
+    watches_continue_across_a_snapshot, permissions_survive_a_snapshot_and_a_restart, transactions_need_every_permission,
+    every_method_checks_its_caller, leases_are_guarded_by_their_keys, watches_need_permission_for_their_whole_range,
+    invalid_grants_are_refused, incomplete_tokens_are_refused_and_no_secret_is_logged, websockets_accept_bearer_tokens,
+    revoked_certificates_are_refused_by_every_listener,
+    a_full_store_serves_what_needs_no_space,
+    entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
+    progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,
+    requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,
+    tools_handle_their_arguments,
+]
+
+if __name__ == "__main__":
+    scenario_main(SCENARIOS, jobs=3)
