@@ -333,6 +333,17 @@ def permissions_survive_a_snapshot_and_a_restart(stage):
 
 # Transactions and alarms
 
+def nospace_refuses_nested_puts(stage):
+    """etcd 22139: a put inside a nested transaction cost nothing, so it passed the NOSPACE alarm."""
+    node = start(stage)[1]
+    node.call("Maintenance/Alarm", action=ACTIVATE, alarm=NOSPACE, memberID=node.id)
+    for operation in (put(b"k"), nested(put(b"k")), nested({"request_txn": dict(failure=[put(b"k")])})):
+        node.refused(NO_SPACE, "KV/Txn", success=[operation])
+    expect(node.get("k") is None, "a refused transaction wrote")
+    node.call("Maintenance/Alarm", action=DEACTIVATE, alarm=NOSPACE, memberID=node.id)
+    node.call("KV/Txn", success=[nested(put(b"k"))])
+
+
 def a_full_store_serves_what_needs_no_space(stage):
     """etcd 14884 (transactions without puts), 13476 (excluding an alarm of several members), 20790 (the reported quota)."""
     expect(start(stage)[1].status().dbSizeQuota == 2 << 30, "the default quota is reported")
@@ -547,6 +558,7 @@ SCENARIOS = [
     every_method_checks_its_caller, leases_are_guarded_by_their_keys, watches_need_permission_for_their_whole_range,
     invalid_grants_are_refused, incomplete_tokens_are_refused_and_no_secret_is_logged, websockets_accept_bearer_tokens,
     revoked_certificates_are_refused_by_every_listener,
+    nospace_refuses_nested_puts,
     a_full_store_serves_what_needs_no_space,
     entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
     progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,

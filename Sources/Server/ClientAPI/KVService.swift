@@ -205,6 +205,12 @@ extension ClientAPI {
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
             try spend(read.facts.cost)
+            // Members of etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all others refuse, so it stays out of the log.
+            if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
+                if isSettled || member.readsAtOnce { throw EtcdError.noSpace }
+                // The alarm may have been disarmed at another member.
+                return later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+            }
             if !member.quotas.isEmpty, let promised = try promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
                 return member.propose(read.checked, identity: identity, promised)
             }

@@ -90,7 +90,7 @@ extension StateMachine {
         _ request: RawSpan, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
         if alarms.isCorrupt { throw EtcdError.corrupt }
-        if alarms.isOutOfSpace && hasDirectPut(request) { throw EtcdError.noSpace }
+        if alarms.isOutOfSpace && StateMachine.hasPut(txn: request) { throw EtcdError.noSpace }
         try authoriseTxn(request, identity, atApply: true)
         let ranges = TxnRanges(areChecked: false, areAnswered: isAwaited, weightMax: answerWeightMax)
         answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
@@ -145,8 +145,8 @@ extension StateMachine {
         }
     }
 
-    /// Whether either branch contains a put. Nested ones do not count.
-    private func hasDirectPut(_ request: RawSpan) -> Bool {
+    /// Whether either branch contains a put. Nested transactions count too.
+    private static func hasPut(txn request: RawSpan) -> Bool {
         guard let txn = try? TxnRequestView(decoding: request) else { return false }
         return StateMachine.hasPut(txn.success) || StateMachine.hasPut(txn.failure)
     }
@@ -154,7 +154,9 @@ extension StateMachine {
     private static func hasPut(_ operations: borrowing RepeatedPayloads) -> Bool {
         var list = operations.makeIterator()
         while let bytes = list.next() {
-            if let operation = try? RequestOpView(decoding: bytes), operation.requestField == 2 { return true }
+            guard let operation = try? RequestOpView(decoding: bytes) else { continue }
+            if operation.requestField == 2 { return true }
+            if operation.requestField == 4, hasPut(txn: operation.requestTxn) { return true }
         }
         return false
     }
