@@ -356,6 +356,32 @@ def a_full_store_serves_what_needs_no_space(stage):
     expect((node.http("/health")[0], node.http("/health?exclude=NOSPACE")[0]) == (503, 200), "both alarms are excluded")
 
 
+def ranges_decide_about_transactions_at_3_7(stage):
+    """etcd 18667 (21432). A member of 3.7 proposes a transaction unchecked; every member then refuses it if one of its ranges
+    cannot be read. This scenario proposes as such a member does."""
+    c = stage.cluster(2, flags={"covey": QUICK + ["--api-level", "3.7"]})
+    leader, follower = c.leader(), c.followers()[0]
+    until("the cluster is at 3.7", lambda: all('"etcdcluster":"3.7.0"' in n.http("/version")[1] for n in c))
+    leader_id, follower_id = leader.id, follower.id
+    for number in range(3):
+        revision = leader.put("r", number).header.revision
+    leader.call("KV/Compact", revision=revision)
+    root, _ = enable_auth(leader)
+    auth_revision = leader.call("Auth/AuthStatus", metadata=root).authRevision
+    cases = {
+        b"u/compacted": read(b"r", revision=revision - 1), b"u/future": read(b"r", revision=revision + 100),
+        b"u/denied": read(b"secret"), b"u/valid": read(b"r", revision=revision)}
+    for number, (key, operation) in enumerate(cases.items(), 1):
+        txn = leader.type("KV/Txn")(success=[put(key), operation]).SerializeToString()
+        request = field(100, field(1, number) + field(2, b"user") + field(3, auth_revision)) + field(6, txn)
+        proposal = field(1, 2) + field(2, leader_id) + field(3, follower_id) + field(7, field(4, request))
+        expect(post_to_peer(leader, "/raft", proposal)[0] == 204, "the proposal is accepted")
+    for node in c:
+        until("the last transaction is applied", lambda: node.get("u/valid", metadata=root))
+        written = [pair.key for pair in node.call("KV/Range", key=b"u/", range_end=b"u0", metadata=root).kvs]
+        expect(written == [b"u/valid"], "%s wrote %s" % (node.name, written))
+
+
 def entries_without_effect_count_as_applied(stage):
     """etcd 14429 (alarm list) and 13946 (failed requests): the applied index stayed behind a snapshot, and the next start failed."""
     node = start(stage, flags=["--snapshot-count", "3"])[1]
@@ -560,6 +586,7 @@ SCENARIOS = [
     revoked_certificates_are_refused_by_every_listener,
     nospace_refuses_nested_puts,
     a_full_store_serves_what_needs_no_space,
+    ranges_decide_about_transactions_at_3_7,
     entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
     progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,
     requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,

@@ -230,6 +230,19 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         }
     }
 
+    @Test(arguments: [true, false])
+    func `from 3.7 on a range that cannot be read fails the whole transaction`(isAwaited: Bool) throws {
+        for (version, writes) in [("3.6.0", true), ("3.7.0", false)] {
+            let (world, u) = try guarded()
+            world.apply(.clusterVersionSet(.init(ver: version)))
+            world.expectSuccess(compact(3))
+            for unreadable in [range("a", revision: 2), range("a", revision: 99), range("x")] {
+                let (applied, _) = world.apply(txn([putOp("b"), unreadable]), as: u, awaited: isAwaited)
+                #expect(applied.hasChanges == writes, "\(version)")
+            }
+        }
+    }
+
     // MARK: what stops a member
 
     @Test func `entries that cannot be followed`() throws {

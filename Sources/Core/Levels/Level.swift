@@ -79,6 +79,9 @@ extension ClusterVersion {
     /// versions. Older members crash on these requests, and those of 3.7 crash on the older form.
     package var knowsMembershipRequests: Bool { self >= Level.v3_5.version }
 
+    /// Whether all members of a cluster with this version check the ranges directly in a logged transaction before its writes.
+    package var checksLoggedRanges: Bool { self >= Level.v3_7.version }
+
     /// The version that a member's store contains while the cluster has this version; nil when it contains none.
     package var storageVersion: ClusterVersion? { self >= Level.v3_6.version ? release : nil }
 }

@@ -59,12 +59,12 @@ extension StateMachine {
     }
 
     /// Checks all compares of a transaction, and all operations of both branches. `atApply`: check an entry by the rules of the
-    /// cluster, which ignore direct ranges (docs/spec/apply.md#logged-ranges). Otherwise everything is checked, before anything is
-    /// proposed.
+    /// cluster, which below 3.7 ignore direct ranges (docs/spec/apply.md#logged-ranges). Otherwise everything is checked, before
+    /// anything is proposed.
     package func authoriseTxn(_ request: RawSpan, _ identity: Identity, atApply: Bool) throws(GRPCStatus) {
         guard auth.isEnabled else { return }
         try authoriseTxn(
-            request, identity, skipsRanges: atApply, isFull: !atApply || auth.rules.checksNestedTransactions)
+            request, identity, skipsRanges: atApply && !checksLoggedRanges, isFull: !atApply || auth.rules.checksNestedTransactions)
     }
 
     private func authoriseTxn(

@@ -3,6 +3,7 @@
 
 import Foundations
 import GRPC
+import Levels
 import MVCC
 import Wire
 
@@ -83,7 +84,11 @@ extension StateMachine {
         swap(&previous, &scratch)
     }
 
-    /// Direct ranges never decide whether the writes happen, because other members in a mixed cluster ignore them
+    /// Whether the ranges directly in a logged transaction decide about its writes. This follows the cluster's version, which is
+    /// replicated, so all members agree at every index.
+    var checksLoggedRanges: Bool { membership.version?.checksLoggedRanges ?? false }
+
+    /// Below 3.7, direct ranges never decide whether the writes happen, because other members in a mixed cluster ignore them
     /// (docs/spec/apply.md#logged-ranges). The proposer has checked them with `checkTxnProposal`. If one cannot be read after all,
     /// its client receives the error, although the writes were done.
     func applyTxn(
@@ -92,7 +97,7 @@ extension StateMachine {
         if alarms.isCorrupt { throw EtcdError.corrupt }
         if alarms.isOutOfSpace && StateMachine.hasPut(txn: request) { throw EtcdError.noSpace }
         try authoriseTxn(request, identity, atApply: true)
-        let ranges = TxnRanges(areChecked: false, areAnswered: isAwaited, weightMax: answerWeightMax)
+        let ranges = TxnRanges(areChecked: checksLoggedRanges, areAnswered: isAwaited, weightMax: answerWeightMax)
         answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
             try kv.txn(request, ranges: ranges, leaseExists: { lessor.contains(LeaseID($0)) }, changed: attachLeases, into: &body)
         }
