@@ -515,6 +515,51 @@ def force_new_cluster_removes_voters_and_learners(stage):
     expect(node.get("k") == b"19", "the data is there")
 
 
+class RecordingProxy:
+    """Forwards TCP connections, and keeps what the clients sent."""
+
+    def __init__(self, address, target):
+        self.listener, self.target, self.sent = socket.create_server(address), target, []
+        threading.Thread(target=self.accept, daemon=True).start()
+
+    def accept(self):
+        while True:
+            client, _ = self.listener.accept()
+            try:
+                server = socket.create_connection(self.target)
+            except ConnectionRefusedError:
+                client.close()
+                continue
+            self.sent.append(bytearray())
+            for arguments in ((client, server, self.sent[-1]), (server, client, bytearray())):
+                threading.Thread(target=self.copy, args=arguments, daemon=True).start()
+
+    def copy(self, source, target, record):
+        try:
+            while data := source.recv(65536):
+                record += data
+                target.sendall(data)
+            target.shutdown(socket.SHUT_WR)
+        except OSError:
+            target.close()
+
+
+def a_follower_forwards_a_promotion_with_its_token(stage):
+    """etcd 20874 and 21494: an etcd leader checks the caller of a forwarded promotion, so it needs the token."""
+    c = stage.unstarted(2, flags={"all": QUICK})
+    leader, follower = c[1], c[2]
+    proxy = RecordingProxy((leader.host, PEER_PORT), (leader.host, PEER_PORT + 10))
+    c.extra[(leader.kind, 1)] = ["--listen-peer-urls", "http://%s:%d" % proxy.target]
+    c.start().lead(leader)
+    voter = follower.id
+    root, _ = enable_auth(follower)
+    # This refusal comes from the leader, after its check of the caller.
+    follower.refused(
+        "FAILED_PRECONDITION etcdserver: can only promote a learner member", "Cluster/MemberPromote", ID=voter, metadata=root)
+    requests = [bytes(sent).decode() for sent in proxy.sent if sent.startswith(b"POST /members/promote/")]
+    expect(requests and all("\r\nAuthorization: %s\r\n" % root[0][1] in r for r in requests), "the leader received %s" % requests)
+
+
 def requests_of_peers_are_bounded(stage):
     """etcd 22147 (bodies of lease requests) and 22145 (the message in front of a snapshot)."""
     node = start(stage)[1]
@@ -589,6 +634,7 @@ SCENARIOS = [
     ranges_decide_about_transactions_at_3_7,
     entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
     progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,
+    a_follower_forwards_a_promotion_with_its_token,
     requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,
     tools_handle_their_arguments,
 ]

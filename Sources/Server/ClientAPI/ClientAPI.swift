@@ -146,11 +146,11 @@ package final class ClientAPI {
     func add<Message: WireMessage>(
         _ method: String, _ type: Message.Type, _ serve: @escaping (Caller, Message, Reply) throws(GRPCStatus) -> Void
     ) {
-        add(method) { [unowned self] caller, bytes, reply in
-            do throws(GRPCStatus) {
-                try serve(caller, try decode(type, bytes), reply)
-            } catch { member.respond(reply, .failure(error)) }
-        }
+        add(
+            method,
+            Admitted<Message>(admission: .anyone, freshness: .local) { caller, _, request, reply throws(GRPCStatus) in
+                try serve(caller, request, reply)
+            })
     }
 
     /// Registers a unary method with the callers who may use it. `serve` must have no effect when it throws, because it may be
@@ -159,14 +159,21 @@ package final class ClientAPI {
         _ method: String, for admission: Admission, _ type: Message.Type, freshness: Freshness = .local,
         _ serve: @escaping (Identity, Message, Reply) throws(GRPCStatus) -> Void
     ) {
-        let admitted = Admitted(admission: admission, freshness: freshness, serve: serve)
-        add(method) { [unowned self] caller, bytes, reply in call(admitted, caller, bytes, reply, isSettled: false) }
+        add(
+            method,
+            Admitted<Message>(admission: admission, freshness: freshness) { _, identity, request, reply throws(GRPCStatus) in
+                try serve(identity, request, reply)
+            })
+    }
+
+    private func add<Message>(_ path: String, _ method: Admitted<Message>) {
+        add(path) { [unowned self] caller, bytes, reply in call(method, caller, bytes, reply, isSettled: false) }
     }
 
     private struct Admitted<Message: WireMessage> {
         var admission: Admission
         var freshness: Freshness
-        var serve: (Identity, Message, Reply) throws(GRPCStatus) -> Void
+        var serve: (Caller, Identity, Message, Reply) throws(GRPCStatus) -> Void
     }
 
     /// `isSettled`: this member has applied everything that was acknowledged before the call arrived.
@@ -181,7 +188,7 @@ package final class ClientAPI {
             }
             let request = try decode(Message.self, bytes)
             if method.freshness == .linearizable, !isSettled, !member.readsAtOnce { return later(bytes, reply, again) }
-            try method.serve(identity, request, reply)
+            try method.serve(caller, identity, request, reply)
         } catch { refuse(error, bytes, reply, isSettled, again: again) }
     }
 

@@ -57,10 +57,13 @@ extension ClientAPI {
                 return response.encoded()
             }
         }
-        add("/etcdserverpb.Cluster/MemberPromote", for: .administrator, MemberPromoteRequest.self) {
-            [unowned self] (_, request, reply) throws(GRPCStatus) in
+        add("/etcdserverpb.Cluster/MemberPromote", MemberPromoteRequest.self) {
+            [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            _ = try requireAdmin(caller)
             try state.membership.check(.promote(MemberID(request.id)))
-            promote(MemberID(request.id)) { [unowned self] result in
+            // Only a token that has just been verified may go into a header.
+            let token = state.auth.isEnabled ? caller.token.map { String(decoding: $0, as: UTF8.self) } : nil
+            promote(MemberID(request.id), token: token) { [unowned self] result in
                 member.respond(
                     reply,
                     result.map { _ in
@@ -88,10 +91,12 @@ extension ClientAPI {
         }
     }
 
-    /// Only the leader knows how far a learner has come, so other members ask it to promote.
-    func promote(_ id: MemberID, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
+    /// Only the leader knows how far a learner has come, so other members ask it to promote. An etcd leader checks the caller
+    /// again, and needs the `token` for that.
+    func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
         guard member.isLeader else {
-            return forward("/members/promote/\(id.rawValue)", body: [], ifElected: { [unowned self] in promote(id, done) }) { answer in
+            let locally = { [unowned self] in promote(id, done) }
+            return forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { answer in
                 switch answer {
                 case .success(let answer) where answer.status == 200: done(.success(answer.body))
                 case .success(let answer): done(.failure(ClientAPI.promotionFailure(answer)))
@@ -172,7 +177,7 @@ extension ClientAPI {
     /// Sends a request to the leader's peer port, and repeats it until a leader answers or the time is up. If this member becomes
     /// the leader meanwhile, `ifElected` is called instead of `done`.
     func forward(
-        _ path: String, body: Bytes, until deadline: UInt64? = nil, ifElected: @escaping () -> Void,
+        _ path: String, body: Bytes, token: String? = nil, until deadline: UInt64? = nil, ifElected: @escaping () -> Void,
         _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void
     ) {
         let deadline = deadline ?? member.loop.now + member.settings.requestTimeout
@@ -184,13 +189,14 @@ extension ClientAPI {
         }
         func again() {
             member.loop.schedule(after: 50_000_000) { [tether] in
-                tether.owner?.forward(path, body: body, until: deadline, ifElected: ifElected, done)
+                tether.owner?.forward(path, body: body, token: token, until: deadline, ifElected: ifElected, done)
             }
         }
         guard let transport = member.transport, let leader = state.membership[member.leader] else { return again() }
-        let request = PeerRequest(
+        var request = PeerRequest(
             leader.peerURLs, path, method: "POST", body: body, contentType: "application/protobuf",
             timeout: min(deadline - now, 1_000_000_000))
+        request.token = token
         transport.fetch(request) { answer in
             switch answer {
             case .failure: again()

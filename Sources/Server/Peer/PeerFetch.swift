@@ -16,6 +16,8 @@ package struct PeerRequest: Sendable, Equatable {
     package var contentType: String?
     /// Sent in a header if it is set. Later versions check it.
     package var cluster: ClusterID?
+    /// The token of the client on whose behalf the request is made.
+    package var token: String?
     /// The time allowed for each URL.
     package var timeout: UInt64
 
@@ -107,6 +109,7 @@ package enum PeerFetch {
             var fields = HTTPFields()
             if let type = request.contentType { fields.append("Content-Type", type) }
             if let cluster = request.cluster { fields.append(PeerHeaders.Name.cluster, "\(cluster)") }
+            if let token = request.token { fields.append("Authorization", token) }
             var http = HTTP1ClientRequest(
                 request.method, request.path, fields: fields, body: request.body.isEmpty ? .none : .bytes(request.body))
             http.timeout = request.timeout
