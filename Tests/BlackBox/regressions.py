@@ -560,6 +560,17 @@ def a_follower_forwards_a_promotion_with_its_token(stage):
     expect(requests and all("\r\nAuthorization: %s\r\n" % root[0][1] in r for r in requests), "the leader received %s" % requests)
 
 
+def only_the_leader_reports_the_time_left_of_a_lease(stage):
+    """etcd 17704: a member that no longer leads does not know the time left, and must not answer a forwarded request."""
+    c = start(stage, 2)
+    leader, follower = c.leader(), c.followers()[0]
+    lease = follower.call("Lease/LeaseGrant", TTL=600).ID
+    request = field(1, field(1, lease))
+    expect(post_to_peer(leader, "/leases/internal", request)[0] == 200, "the leader answers")
+    status, body = post_to_peer(follower, "/leases/internal", request)
+    expect(status not in (200, 404), "the follower answered %d %r" % (status, body))
+
+
 def requests_of_peers_are_bounded(stage):
     """etcd 22147 (bodies of lease requests) and 22145 (the message in front of a snapshot)."""
     node = start(stage)[1]
@@ -635,6 +646,7 @@ SCENARIOS = [
     entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
     progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,
     a_follower_forwards_a_promotion_with_its_token,
+    only_the_leader_reports_the_time_left_of_a_lease,
     requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,
     tools_handle_their_arguments,
 ]
