@@ -39,6 +39,15 @@ def start(stage, size=1, flags=()):
     return stage.cluster(size, flags={"all": QUICK + list(flags)})
 
 
+def start_with_jwt(stage):
+    c = stage.unstarted(1)
+    secret = os.path.join(c.directory, "secret")
+    with open(secret, "w") as file:
+        file.write("the signing key")
+    c.extra = {"all": QUICK + ["--log-level", "debug", "--auth-token", "jwt,sign-method=HS256,priv-key=" + secret]}
+    return c.start()[1]
+
+
 def login(node, name):
     return (("token", node.call("Auth/Authenticate", name=name, password="password of " + name).token),)
 
@@ -244,12 +253,7 @@ def invalid_grants_are_refused(stage):
 
 def incomplete_tokens_are_refused_and_no_secret_is_logged(stage):
     """etcd 15676 (a JWT without a user or a revision); 20942, 21993 and CVE-2021-28235 (tokens and passwords in logs)."""
-    c = stage.unstarted(1)
-    secret = os.path.join(c.directory, "secret")
-    with open(secret, "w") as file:
-        file.write("the signing key")
-    c.extra = {"all": QUICK + ["--log-level", "debug", "--auth-token", "jwt,sign-method=HS256,priv-key=" + secret]}
-    node = c.start()[1]
+    node = start_with_jwt(stage)
     root, user = enable_auth(node)
 
     def token(claims, key=b"the signing key"):
@@ -269,6 +273,32 @@ def incomplete_tokens_are_refused_and_no_secret_is_logged(stage):
     node.stop()
     for text in invalid + [root[0][1], user[0][1], "password of"]:
         expect(text not in node.log(), "the log contains " + text)
+
+
+def an_outdated_token_stays_refused(stage):
+    """etcd 14547 is about reporting an outdated JWT to a watcher. Covey reported it once, and then trusted the user's name."""
+    node = start_with_jwt(stage)
+    root, user = enable_auth(node)
+    revision = node.put("u/1", "before", metadata=root).header.revision
+    node.call("Auth/UserChangePassword", name="user", password="another", metadata=root)
+    accepted = []
+    stream = WatchStream(node, user)
+    for attempt in (1, 2):
+        if not stream.create(key=b"u/1").canceled:
+            accepted.append("watch %d" % attempt)
+    leader = dict(name=b"u", key=b"u/1", rev=revision)
+    lease = node.call("Lease/LeaseGrant", TTL=600, metadata=login(node, "root")).ID
+    for method, fields in (
+            ("/v3lockpb.Lock/Lock", dict(name=b"u/lock", lease=lease)),
+            ("/v3electionpb.Election/Campaign", dict(name=b"u/election", lease=lease)),
+            ("/v3electionpb.Election/Proclaim", dict(leader={**leader, "lease": lease}, value=b"after")),
+            ("/v3electionpb.Election/Resign", dict(leader={**leader, "lease": lease}))):
+        try:
+            node.call(method, metadata=user, **fields)
+            accepted.append(method)
+        except grpc.RpcError as error:
+            expect("revision" in error.details(), "%s: %s" % (method, words(error)))
+    expect(not accepted, "the outdated token was accepted by %s" % accepted)
 
 
 def websockets_accept_bearer_tokens(stage):
@@ -640,6 +670,7 @@ SCENARIOS = [
     every_method_checks_its_caller, leases_are_guarded_by_their_keys, watches_need_permission_for_their_whole_range,
     invalid_grants_are_refused, incomplete_tokens_are_refused_and_no_secret_is_logged, websockets_accept_bearer_tokens,
     revoked_certificates_are_refused_by_every_listener,
+    an_outdated_token_stays_refused,
     nospace_refuses_nested_puts,
     a_full_store_serves_what_needs_no_space,
     ranges_decide_about_transactions_at_3_7,

@@ -318,7 +318,8 @@ package final class ClientAPI {
     func settled(_ caller: Caller) throws(GRPCStatus) -> Caller {
         let identity = try identify(caller)
         guard state.auth.isEnabled, !caller.isInternal else { return caller }
-        guard identity != .anonymous else { throw EtcdError.userEmpty }
+        // A signed token may be outdated, which the name alone would no longer show.
+        try state.auth.checkUser(identity)
         var caller = caller
         caller.user = identity.user
         return caller

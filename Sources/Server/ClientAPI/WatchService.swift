@@ -157,7 +157,9 @@ final class WatchStream: ServiceStream {
         guard auth.isEnabled, !caller.isInternal else { return }
         let identity =
             if let user { Identity(user: user, authRevision: auth.revision) } else { try api.identify(caller) }
-        if identity != .anonymous { user = identity.user }
+        // A signed token may be outdated, which the name alone would no longer show.
+        try auth.checkUser(identity)
+        user = identity.user
         try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
     }
 
