@@ -1,4 +1,4 @@
-"""Reproduces defects that etcd has fixed, to show that Covey does not have them.
+"""Reproduces defects that etcd has fixed, to show that Covey does not have them. docs/spec/etcd-history.md is the index.
 
     regressions.py [--covey "PATH server"] [--jobs N] [SCENARIO...]
 
@@ -19,7 +19,7 @@ import struct
 import subprocess
 import threading
 
-from cluster import CHANNEL, CLIENT_PORT, HERE, PEER_PORT, Failure, expect, grpc, scenario_main, until, words
+from cluster import CHANNEL, CLIENT_PORT, HERE, PATIENCE, PEER_PORT, Failure, expect, grpc, scenario_main, until, words
 from websocket import TEXT, Socket
 
 DENIED = "PERMISSION_DENIED etcdserver: permission denied"
@@ -131,7 +131,7 @@ class WatchStream:
 
     def __init__(self, node, metadata=()):
         self.request, self.requests = node.type("Watch/Watch"), queue.Queue()
-        self.responses = node.stream("Watch/Watch", iter(self.requests.get, None), metadata=metadata, seconds=30)
+        self.responses = node.stream("Watch/Watch", iter(self.requests.get, None), metadata=metadata, seconds=30 * PATIENCE)
 
     def send(self, **request):
         self.requests.put(self.request(**request))
@@ -665,6 +665,33 @@ def tools_handle_their_arguments(stage):
     expect(all(node.client_url in status for node in c), "the status is " + status)
 
 
+# The index
+
+def the_history_names_only_tests_that_exist(stage):
+    """A reference in docs/spec/etcd-history.md is `FILE: NAME`, with the file's path below Tests."""
+    tests = os.path.join(HERE, "..")
+    with open(os.path.join(tests, "..", "docs", "spec", "etcd-history.md")) as file:
+        page = file.read()
+    references = set(re.findall(r"`(\w+/[\w/]+\.(?:swift|py|txt))(?:: ([^`]+))?`", page))
+    definitions = {"swift": "func `%s`", "py": "\ndef %s(", "txt": "# %s\n"}
+    missing = []
+    for path, name in sorted(references):
+        if not os.path.exists(os.path.join(tests, path)):
+            missing.append(path)
+        elif name:
+            with open(os.path.join(tests, path)) as file:
+                if definitions[path.rsplit(".", 1)[1]] % name not in file.read():
+                    missing.append("%s: %s" % (path, name))
+    expect(not missing, "these tests do not exist: %s" % missing)
+    unlisted = [s.__name__ for s in SCENARIOS if ("BlackBox/regressions.py", s.__name__) not in references]
+    expect(not unlisted, "these scenarios are not in the table: %s" % unlisted)
+    with open(os.path.join(tests, "..", "Sources", "Core", "Levels", "Level.swift")) as file:
+        reported = [".".join(parts) for parts in re.findall(r"release: ClusterVersion\((\d+), (\d+), (\d+)\)", file.read())]
+    reviewed = re.search(r"Reviewed through: (.*)", page).group(1)
+    expect(reported and reported == re.findall(r"\d+\.\d+\.\d+", reviewed), "we report %s, but reviewed %s" % (reported, reviewed))
+    return "%d references" % len(references)
+
+
 SCENARIOS = [
     watches_continue_across_a_snapshot, permissions_survive_a_snapshot_and_a_restart, transactions_need_every_permission,
     every_method_checks_its_caller, leases_are_guarded_by_their_keys, watches_need_permission_for_their_whole_range,
@@ -680,6 +707,7 @@ SCENARIOS = [
     only_the_leader_reports_the_time_left_of_a_lease,
     requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,
     tools_handle_their_arguments,
+    the_history_names_only_tests_that_exist,
 ]
 
 if __name__ == "__main__":
