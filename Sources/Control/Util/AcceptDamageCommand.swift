@@ -42,11 +42,14 @@ enum AcceptDamageCommand {
             view.scan(.key, from: revision, to: revision + [0]) { key, value in
                 problem = RecordCheck.wrong(.key, key, value)
                 if let number = RevisionKey.decode(key)?.revision, let pair = StoredKeyValue(value) {
-                    lines.append("revision \(RecordCheck.shown(number)) is damaged: key \(AccessKeyText.text(Bytes(value.extracting(pair.key))))")
+                    lines.append(
+                        "revision \(RecordCheck.shown(number)) is damaged: key \(AccessKeyText.text(Bytes(value.extracting(pair.key))))")
                 }
                 return false
             }
-            if let problem { throw CtlFailure(.error, "\(store.path) has damage that cannot be accepted: \(problem)", advice: restoreAdvice) }
+            if let problem {
+                throw CtlFailure(.error, "\(store.path) has damage that cannot be accepted: \(problem)", advice: restoreAdvice)
+            }
         }
         try LogReplay.machine(store, try directory.log().identity).kv.endTurn()
         return lines
