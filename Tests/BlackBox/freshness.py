@@ -4,6 +4,7 @@
     freshness.py [--seed S] [NAME...]
 """
 
+import itertools
 import os
 import re
 import threading
@@ -13,6 +14,10 @@ import grpc
 from cluster import HERE, expect, scenario_main, until, words
 
 SLOW_DISK = "log.sync=delay:150@1+"
+QUOTAS, LIST_QUOTAS = b"covey.io/quotas/", "/coveypb.Quotas/List"
+# Served by the agent, not by a member.
+OTHER_SERVICES = ("Agent.", "Enrolment.")
+PORTS = itertools.count(2)
 
 
 def with_slow_member(stage):
@@ -54,16 +59,16 @@ def reads_are_current(stage):
 
 
 def check_members(c, fast, slow):
-    def add():
-        return fast.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True).member.ID
-    learner = until("a learner can be added", add, every=0.2)
+    def add(node):
+        # The second URL makes the id unique.
+        urls = ["http://127.0.0.1:1", "http://127.0.0.1:%d" % next(PORTS)]
+        return node.call("Cluster/MemberAdd", peerURLs=urls, isLearner=True).member.ID
+    learner = until("a learner can be added", lambda: add(fast), every=0.2)
     expect(learner in [m.ID for m in slow.call("Cluster/MemberList", linearizable=True).members], "MemberList")
     fast.call("Cluster/MemberRemove", ID=learner)
-    # The slow member still knows the old learner with this URL. The leader accepts a change only when it has applied the last one.
-    learner = slow.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True).member.ID
-    slow.call("Cluster/MemberRemove", ID=learner)
-    fast.get("caught up")
-    slow.call("Cluster/MemberRemove", ID=add())
+    # The slow member still knows the old learner with this URL, and then does not know the new one yet.
+    slow.call("Cluster/MemberRemove", ID=add(slow))
+    slow.call("Cluster/MemberRemove", ID=add(fast))
 
 
 def check_authentication(fast, slow, user):
@@ -177,10 +182,6 @@ def every_method_is_specified(stage):
     missing = sorted(method for method in methods - named if not method.startswith(OTHER_SERVICES))
     expect(not missing, "docs/spec/freshness.md does not list %s" % missing)
 
-
-QUOTAS, LIST_QUOTAS = b"covey.io/quotas/", "/coveypb.Quotas/List"
-# Served by the agent, not by a member.
-OTHER_SERVICES = ("Agent.", "Enrolment.")
 
 if __name__ == "__main__":
     scenario_main([
