@@ -576,16 +576,17 @@ class RecordingProxy:
 
 def a_follower_forwards_a_promotion_with_its_token(stage):
     """etcd 20874 and 21494: an etcd leader checks the caller of a forwarded promotion, so it needs the token."""
-    c = stage.unstarted(2, flags={"all": QUICK})
+    c = stage.unstarted(2, flags={"all": QUICK + ["--strict-reconfig-check=false"]})
     leader, follower = c[1], c[2]
     proxy = RecordingProxy((leader.host, PEER_PORT), (leader.host, PEER_PORT + 10))
     c.extra[(leader.kind, 1)] = ["--listen-peer-urls", "http://%s:%d" % proxy.target]
     c.start().lead(leader)
-    voter = follower.id
+    learner = follower.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True).member.ID
     root, _ = enable_auth(follower)
     # This refusal comes from the leader, after its check of the caller.
     follower.refused(
-        "FAILED_PRECONDITION etcdserver: can only promote a learner member", "Cluster/MemberPromote", ID=voter, metadata=root)
+        "FAILED_PRECONDITION etcdserver: can only promote a learner member which is in sync with leader", "Cluster/MemberPromote",
+        ID=learner, metadata=root)
     requests = [bytes(sent).decode() for sent in proxy.sent if sent.startswith(b"POST /members/promote/")]
     expect(requests and all("\r\nAuthorization: %s\r\n" % root[0][1] in r for r in requests), "the leader received %s" % requests)
 
