@@ -29,6 +29,9 @@ package final class CorruptionCheck {
     static let mismatch = "Detected compaction hash mismatch"
     static let skipped = "Skipped peer's hash"
     static let undecided = "members have different data and no majority agrees yet; not serving until the other members respond"
+    static let unchecked = "initial corruption check found no difference, but could not compare with a majority"
+    /// Other members may still be starting or catching up. Some can never be compared, so the wait is bounded.
+    private static let initialAttemptsMax = 4
     private static let inconsistent = "found data inconsistency with peers"
 
     private unowned let api: ClientAPI
@@ -36,6 +39,8 @@ package final class CorruptionCheck {
     private var underWay: Set<Occasion> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
+    private var initialAttempts = 0
+    private var hasSeenMismatch = false
 
     package init(_ api: ClientAPI, report: @escaping (String, [(String, String)]) -> Void) {
         self.api = api
@@ -67,36 +72,44 @@ package final class CorruptionCheck {
     /// Returns why this member must not serve; nil when its data is that of the majority, or no other member has different data.
     package func initial(_ done: @escaping (String?) -> Void) {
         report("starting initial corruption check", [("timeout", "7s")])
-        attemptInitial(isFirst: true, done)
+        attemptInitial(done)
     }
 
-    private func attemptInitial(isFirst: Bool, _ done: @escaping (String?) -> Void) {
+    private func attemptInitial(_ done: @escaping (String?) -> Void) {
         guard !member.isStopped else { return }
-        func retry(isFirst: Bool) {
-            member.loop.schedule(after: member.settings.electionTimeout) { [weak self] in self?.attemptInitial(isFirst: isFirst, done) }
+        func retry() {
+            member.loop.schedule(after: member.settings.electionTimeout / 2) { [weak self] in self?.attemptInitial(done) }
         }
         api.hash(0) { [self] own in
             // A compaction or a snapshot has interrupted the hashing.
-            guard case .success(let own) = own else { return retry(isFirst: isFirst) }
+            guard case .success(let own) = own else { return retry() }
             ask(at: own.revision) { [self] answers in
                 let rule = rule(own, answers)
-                for id in rule.holders.dropFirst().flatMap(\.members) where isFirst {
-                    report("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(own.revision)")])
-                }
+                reportFirstMismatch(rule, at: own.revision)
+                initialAttempts += 1
                 switch rule.verdict {
                 case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
                 case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
-                case .undecided:
-                    if isFirst { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
-                    retry(isFirst: false)
-                // A member that had different data may only have gone away.
-                case .partly where !isFirst && !rule.hasMajority: retry(isFirst: false)
-                case .alike, .partly, .corrupt:
+                // After a mismatch only a majority ends the wait, because the member that differed may just have gone away.
+                case _ where !rule.hasMajority && (hasSeenMismatch || initialAttempts < Self.initialAttemptsMax): retry()
+                case _ where !rule.hasMajority:
+                    report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
+                    done(nil)
+                default:
                     report("initial corruption checking passed; no corruption", [])
                     done(nil)
                 }
             }
         }
+    }
+
+    private func reportFirstMismatch(_ rule: CompactionHashRule, at revision: Int64) {
+        guard rule.holders.count > 1, !hasSeenMismatch else { return }
+        hasSeenMismatch = true
+        for id in rule.holders.dropFirst().flatMap(\.members) {
+            report("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(revision)")])
+        }
+        if !rule.hasMajority, !rule.skipped.isEmpty { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
     }
 
     private func rule(_ own: StoreHash, _ answers: [Answered]) -> CompactionHashRule {

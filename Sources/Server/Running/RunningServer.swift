@@ -77,7 +77,7 @@ final class RunningServer {
     /// Messages of the member's parts that are logged as warnings. The parts themselves do not know their severity.
     private static let worrying: Set = [
         "lost leader", "raised alarm", "found hash mismatch", CorruptionCheck.mismatch, CorruptionCheck.skipped, "slow fdatasync",
-        CorruptionCheck.undecided, "found different hash values from remote peer",
+        CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
         "peer became inactive", "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
         "rejected connection on client endpoint", "rejected connection on peer endpoint",
     ]
