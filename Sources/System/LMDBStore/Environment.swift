@@ -109,16 +109,10 @@ package struct StoreOptions: Sendable {
         if status.st_size == 0 { throw .damaged(path: file, what: "it is empty") }
     }
 
-    /// The process would crash if it read a page beyond the end of the file.
+    /// Reading a mapped page beyond the end of the file raises SIGBUS, so the length is checked without the map.
     private func checkLength(_ file: String) throws(StoreError) {
-        var status = stat()
-        var info = unsafe MDB_envinfo()
-        guard unsafe stat(file, &status) == 0 else { throw .failed(call: "stat", path: file, code: errno) }
-        try check(unsafe mdb_env_info(handle, &info), "stat", path)
-        let needed = unsafe (Int(info.me_last_pgno) + 1) * pageBytes
-        guard Int(status.st_size) >= needed else {
-            throw .damaged(path: file, what: "it has \(status.st_size) bytes and needs \(needed)")
-        }
+        let pages = try StorePages(file, bypassingCache: false)
+        do throws(PageDamage) { _ = try pages.newestCompleteMark() } catch { throw .damaged(path: file, what: "\(error)") }
     }
 
     private func openTables(creating: Bool) throws(StoreError) -> [MDB_dbi] {

@@ -51,9 +51,7 @@ package enum StoreExamination {
     }
 
     private static func examine(_ pages: StorePages, _ findings: inout StoreFindings, _ alive: () -> Void) throws(PageDamage) {
-        guard let mark = try pages.mark(), mark.lastPage > 0, mark.lastPage < 1 << 40 else {
-            throw PageDamage(page: 0, what: "does not say where the data is")
-        }
+        let mark = try pages.newestCompleteMark()
         var taken = PageSet(mark.lastPage + 1)
         try markFree(pages, mark, &taken)
         findings.hasSums = try hasSums(pages, mark)
@@ -89,19 +87,8 @@ package enum StoreExamination {
 
     /// LMDB writes to free pages. One that is free and in use would be lost with the next write.
     private static func markFree(_ pages: StorePages, _ mark: StorePages.Mark, _ taken: inout PageSet) throws(PageDamage) {
-        var lists: [Bytes] = []
-        try pages.walk(mark.free, numbers: true) { _, list, _ in
-            lists.append(Bytes(list))
-            return true
-        }
-        for list in lists {
-            let bytes = list.rawSpan
-            let count = bytes.byteCount >= 8 ? Int(truncatingIfNeeded: bytes.number(0, UInt64.self)) : -1
-            guard count >= 0, count < bytes.byteCount / 8 else { throw PageDamage(page: 0, what: "has a bad list of free pages") }
-            for i in 0..<count {
-                let page = Int(truncatingIfNeeded: bytes.number(8 * (i + 1), UInt64.self))
-                guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "is twice in the list of free pages") }
-            }
+        for page in try pages.freePages(mark) {
+            guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "is twice in the list of free pages") }
         }
     }
 

@@ -118,7 +118,7 @@ final class StorePages {
             let window = try window(at: offset, page: page)
             let first = offset - window.start
             let length = min(count - bytes.count, window.filled - first)
-            guard length > 0 else { throw PageDamage(page: page, what: "is behind the end of the file") }
+            guard length > 0 else { throw PageDamage(page: page, what: "is in use, but the file is truncated at \(fileBytes) bytes") }
             unsafe bytes.append(contentsOf: UnsafeRawBufferPointer(rebasing: window.memory[first..<first + length]))
             offset += length
         }
@@ -135,6 +135,38 @@ final class StorePages {
             throw PageDamage(page: 0, what: "and page 1 do not say where the data is")
         }
         return newest
+    }
+
+    /// The newest mark, after checking that the file contains every page that is in use.
+    ///
+    /// A valid file may end before the mark's last page: LMDB never writes a page that one transaction both allocates and frees. Such
+    /// pages are in the free list, which tells them apart from pages lost to truncation.
+    func newestCompleteMark() throws(PageDamage) -> Mark {
+        guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40 else {
+            throw PageDamage(page: 0, what: "does not say where the data is")
+        }
+        let firstMissing = fileBytes / pageBytes
+        if firstMissing > mark.lastPage { return mark }
+        let free = Set(try freePages(mark).lazy.filter { $0 >= firstMissing })
+        if let used = (firstMissing...mark.lastPage).first(where: { !free.contains($0) }) {
+            throw PageDamage(page: used, what: "is in use, but the file is truncated at \(fileBytes) bytes")
+        }
+        return mark
+    }
+
+    /// The page numbers in LMDB's free list, in no particular order.
+    func freePages(_ mark: Mark) throws(PageDamage) -> [Int] {
+        var pages: [Int] = []
+        var isWellFormed = true
+        try walk(mark.free, numbers: true) { _, list, _ in
+            let count = list.byteCount >= 8 ? Int(truncatingIfNeeded: list.number(0, UInt64.self)) : -1
+            isWellFormed = count >= 0 && count < list.byteCount / 8
+            guard isWellFormed else { return false }
+            for i in 0..<count { pages.append(Int(truncatingIfNeeded: list.number(8 * (i + 1), UInt64.self))) }
+            return true
+        }
+        guard isWellFormed else { throw PageDamage(page: 0, what: "has a bad list of free pages") }
+        return pages
     }
 
     private func readMark(_ page: Int) throws(PageDamage) -> Mark? {
