@@ -10,7 +10,8 @@ import Testing
     static let places = [
         "log.write", "log.written", "log.sync", "log.synced", "log.cut", "log.cut.rename", "log.cut.renamed",
         "log.spare",
-        "snap.save", "snap.rename", "store.commit", "store.written", "store.committed", "store.grow", "store.give-back",
+        "snap.save", "snap.rename", "store.commit", "store.written", "store.committed", "store.grow",
+        "store.defrag.copy", "store.defrag.rename", "store.defrag.renamed",
     ]
 
     static func setting(_ name: String, _ otherwise: UInt64) -> UInt64 {

@@ -27,8 +27,8 @@ extension ClientAPI {
         }
         add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
-            member.giveBackSpace { [unowned self] result in
-                member.respond(reply, result.map { DefragmentResponse().encoded() }.mapError { GRPCStatus(.unknown, "\($0)") })
+            member.defragment { [unowned self] error in
+                member.respond(reply, error.map { .failure(GRPCStatus(.unknown, "\($0)")) } ?? .success(DefragmentResponse().encoded()))
             }
         }
         add("/etcdserverpb.Maintenance/Hash", for: .administrator, HashRequest.self) {

@@ -77,41 +77,43 @@ extension Member {
         if let memory = state.batchCommitted(number) { store.free(memory) }
     }
 
-    // MARK: Giving space back
+    // MARK: Defragmentation
 
-    /// Returns the space of free pages to the file system. This happens in the background, so nothing has to wait.
-    package func giveBackSpace(_ done: @escaping (Result<Void, StoreError>) -> Void) {
-        report(
-            "starting defragment",
-            [("current-db-size-bytes", "\(store.allocatedBytes)"), ("current-db-size-in-use-bytes", "\(store.usedBytes)")])
-        let started = loop.now
+    /// Repacks the store in the background. It begins when the current compaction has ended: records that are deleted after they were
+    /// copied would leave the new pages half empty.
+    package func defragment(_ done: @escaping (DefragmentationError?) -> Void) {
+        defragmentationWaiters.append(done)
+        loop.turnAgain()
+    }
+
+    private func startDefragmentation() {
+        guard !defragmentationWaiters.isEmpty, !isInstalling else { return }
+        let waiters = defragmentationWaiters
+        defragmentationWaiters = []
+        let (started, before) = (loop.now, store.allocatedBytes)
+        report("starting defragment", [("current-db-size-bytes", "\(before)"), ("current-db-size-in-use-bytes", "\(store.usedBytes)")])
         metrics.defragmentsUnderWay += 1
         let mailbox = loop.mailbox
-        let box = LoopBound<(Result<Int, StoreError>) -> Void> { [weak self] result in
+        let box = LoopBound<(DefragmentationError?) -> Void> { [weak self] error in
             guard let self else { return }
             metrics.defragmentsUnderWay -= 1
             families?.disk.backendDefragDurationSeconds.observe(nanoseconds: loop.now &- started)
-            switch result {
-            case .success(let bytes):
+            if let error {
+                warn("failed to defragment", [("error", "\(error)")])
+            } else {
+                let after = store.allocatedBytes
                 report(
                     "finished defragment",
                     [
-                        ("current-db-size-bytes", "\(store.allocatedBytes)"), ("current-db-size-bytes-diff", "\(-bytes)"),
+                        ("current-db-size-bytes", "\(after)"), ("current-db-size-bytes-diff", "\(after - before)"),
                         ("took", "\((loop.now &- started) / 1_000_000)ms"),
                     ])
-                done(.success(()))
-            case .failure(.failed(_, _, EOPNOTSUPP)):
-                // This costs nothing, because the store reuses its free pages.
-                warn("the file system cannot free space inside a file; free pages are kept and reused", [])
-                done(.success(()))
-            case .failure(let error):
-                warn("failed to defragment", [("error", "\(error)")])
-                done(.failure(error))
             }
+            for done in waiters { done(error) }
         }
-        // The space of recent deletions becomes free only when the store has them.
+        // The last deletions of a compaction are still in the open batch.
         submitBatch(force: true)
-        store.giveBackSpace { result in mailbox.post { box.value(result) } }
+        store.defragment { error in mailbox.post { box.value(error) } }
     }
 
     // MARK: Shortening the log
@@ -211,6 +213,7 @@ extension Member {
     }
 
     private func finishCompactions() {
+        startDefragmentation()
         guard !compactionWaiters.isEmpty else { return }
         let waiting = compactionWaiters
         compactionWaiters = []

@@ -181,6 +181,7 @@ extension Member {
         let known = state.kv.currentRevision
         state.kv.hide()
         state.kv.endTurn()
+        store.cancelDefragmentation()
         store.waitUntilCommitted()
         let opened: LMDBStore
         do {

@@ -158,6 +158,7 @@ package final class Member {
     var output: Bytes = []
     package let quotas = PrefixQuotas()
     var compactionWaiters: [(revision: Int64, reply: Reply, answer: Bytes)] = []
+    var defragmentationWaiters: [(DefragmentationError?) -> Void] = []
 
     // Consensus
     package internal(set) var leaderSince: UInt64 = 0
@@ -613,6 +614,9 @@ package final class Member {
         transport?.stop()
         failEverybody()
         state.kv.endTurn()
+        for done in defragmentationWaiters { done(.cancelled) }
+        defragmentationWaiters = []
+        store.cancelDefragmentation()
         store.waitUntilCommitted()
         guard log.failure == nil, store.failure == nil else { return }
         saveIndex()

@@ -597,7 +597,7 @@ final class RunningServer {
                     "experimental-bootstrap-defrag-threshold-bytes": .unsigned(threshold << 20),
                 ])
         }
-        member.giveBackSpace { _ in }
+        member.defragment { _ in }
     }
 
     private func serveClients() {

@@ -47,7 +47,7 @@ extension Environment {
         }
     }
 
-    private func delete(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan) -> Int32 {
+    func delete(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan) -> Int32 {
         if key.byteCount >= LongKeys.prefixBytes { return unsafe change(txn, table, key, nil) }
         guard key.byteCount > 0 else { return MDB_SUCCESS }
         let code = unsafe withValue(key) { key in unsafe mdb_del(txn, dbi(table), &key, nil) }

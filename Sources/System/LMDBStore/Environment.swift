@@ -19,6 +19,8 @@ package struct StoreOptions: Sendable {
     package var backlogBytesMax = 64 << 20
     /// A smaller file of a saved index is used for one start. To make the index anew takes no longer than to keep it in use.
     package var keptIndexBytesMin = 32 << 20
+    /// How much a defragmentation copies between two commits.
+    package var defragmentationSliceBytes = 4 << 20
     /// Is told what reads find to be damaged.
     package var damage = DamageWatch()
 
@@ -50,13 +52,15 @@ package struct StoreOptions: Sendable {
     private let gate: Mutex<Gate>
 
     /// Opens the environment in an existing folder, or creates it there. `sums`: whether a new one gets checksums.
+    /// `fileName`: a data file other than the usual one, which gets a lock file of its own.
     init(
-        _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageWatch = DamageWatch(), flags: UInt32 = 0
+        _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageWatch = DamageWatch(), flags: UInt32 = 0,
+        fileName: String? = nil
     ) throws(StoreError) {
         self.path = path
         self.damage = damage
         hasSums = sums
-        let file = path + "/" + Environment.dataFile
+        let file = path + "/" + (fileName ?? Environment.dataFile)
         if !creating { try Environment.checkFile(file) }
         var made: OpaquePointer?
         try check(unsafe mdb_env_create(&made), "create", path)
@@ -68,7 +72,8 @@ package struct StoreOptions: Sendable {
             unsafe try check(mdb_env_set_maxdbs(made, MDB_dbi(StoreTable.allCases.count)), "configure", path)
             unsafe try check(mdb_env_set_maxreaders(made, 1024), "configure", path)
             unsafe try check(mdb_env_set_mapsize(made, mapBytes), "configure", path)
-            let code = unsafe mdb_env_open(made, path, flags | UInt32(MDB_NOTLS), 0o600)
+            let flags = flags | UInt32(MDB_NOTLS) | (fileName == nil ? 0 : UInt32(MDB_NOSUBDIR))
+            let code = unsafe mdb_env_open(made, fileName == nil ? path : file, flags, 0o600)
             switch code {
             case MDB_INVALID: throw .foreign(path: file)
             case MDB_VERSION_MISMATCH: throw .foreign(path: file)
@@ -157,19 +162,6 @@ package struct StoreOptions: Sendable {
         try check(code, "write", path)
     }
 
-    /// Commits a transaction that changes nothing but what `note` writes, so that the pages freed by the previous one can be reused.
-    func commitAnew(_ note: (_ txn: OpaquePointer) -> Int32) throws(StoreError) {
-        let txn = unsafe try begin(write: true)
-        do throws(StoreError) {
-            unsafe try putFormat(txn)
-            try check(unsafe note(txn), "write", path)
-        } catch {
-            unsafe mdb_txn_abort(txn)
-            throw error
-        }
-        unsafe try check(mdb_txn_commit(txn), "commit", path)
-    }
-
     private func checkFormat(_ txn: OpaquePointer) throws(StoreError) {
         let dbi = unsafe try main(txn)
         var value = unsafe MDB_val()
@@ -245,7 +237,7 @@ package struct StoreOptions: Sendable {
         return unsafe (Int(info.me_last_pgno) + 1) * pageBytes
     }
 
-    /// How much space the file takes in the file system, including free pages that were not returned.
+    /// How much space the file takes in the file system, including free pages.
     func allocatedBytes() -> Int {
         var status = stat()
         let extent = extentBytes()

@@ -1,48 +1,9 @@
-// Returns the space of free pages to the file system by punching holes where LMDB's list of free pages points. No page moves and
-// nobody waits. When LMDB uses such a page again, the file system gives it new blocks.
-//
-// The list names the transaction that freed each page; no later state refers to the page. LMDB may fall back to the state before
-// the newest one if the last mark was torn, and readers keep the states they began with. A page that was freed before all of these
-// is never read again: LMDB itself reuses pages by this rule. Only the store's thread may do this. Since it is the only one that
-// commits, the list does not change meanwhile.
+// Reads LMDB's free list, which names the transaction that freed each page. A page cannot be reused while a reader holds an older state.
 
 import CLMDB
-import CLinux
 import Foundations
-import Glibc
-import Linux
-import MVCC
-
-struct FreePages {
-    /// Ranges of pages in ascending order, with a gap between any two.
-    var runs: [Range<Int>] = []
-    /// The transaction after which to continue, when there is more.
-    var next: Int?
-}
 
 extension Environment {
-    /// The pages that were freed by the transactions after `mark`, up to about `pagesMax`.
-    func freePages(after mark: Int, pagesMax: Int) throws(StoreError) -> FreePages {
-        let txn = unsafe try begin(write: false)
-        defer { unsafe mdb_txn_abort(txn) }
-        let oldest = min(Int(unsafe mdb_txn_id(txn)), oldestReader ?? .max)
-        var pages: [Int] = []
-        var result = FreePages()
-        var last = mark
-        unsafe try eachFreed(txn, from: mark + 1) { (transaction, list, count) in
-            guard transaction < oldest else { return false }
-            if pages.count >= pagesMax {
-                result.next = last
-                return false
-            }
-            for i in 0..<count { pages.append(number(list, i + 1)) }
-            last = transaction
-            return true
-        }
-        result.runs = FreePages.runs(of: &pages)
-        return result
-    }
-
     /// Calls `body` for each transaction that freed pages, starting with the given one, until it returns false. The list contains
     /// the number of pages, followed by the pages themselves.
     private func eachFreed(
@@ -87,31 +48,7 @@ extension Environment {
         return (pages * pageBytes, oldest)
     }
 
-    /// Returns the blocks of these pages to the file system. The length of the file stays the same.
-    func giveBack(_ pages: Range<Int>) throws(StoreError) {
-        if case .fail(let errno) = Failpoint.storeGiveBack.hit() { throw .failed(call: "give back space", path: path, code: errno) }
-        // The first two pages contain LMDB's own data and are never free.
-        guard pages.lowerBound >= 2 else { throw .damaged(path: path, what: "its list of free pages holds page \(pages.lowerBound)") }
-        let code = covey_punch_hole(try descriptor(), Int64(pages.lowerBound * pageBytes), Int64(pages.count * pageBytes))
-        if code != 0 { throw .failed(call: "give back space", path: path, code: code) }
-    }
-
     private func number(_ bytes: RawSpan, _ index: Int) -> Int {
         unsafe bytes.unsafeLoadUnaligned(fromByteOffset: index * MemoryLayout<Int>.size, as: Int.self)
-    }
-}
-
-extension FreePages {
-    static func runs(of pages: inout [Int]) -> [Range<Int>] {
-        pages.sort()
-        var runs: [Range<Int>] = []
-        for page in pages {
-            if let last = runs.last, last.upperBound == page {
-                runs[runs.count - 1] = last.lowerBound..<page + 1
-            } else {
-                runs.append(page..<page + 1)
-            }
-        }
-        return runs
     }
 }

@@ -20,6 +20,9 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Called on the store's thread, in order. All batches up to the number are durable, or will never be if there is an error.
     package typealias Completion = @Sendable (_ number: UInt64, _ error: StoreError?) -> Void
 
+    /// Called on the store's thread.
+    package typealias DefragmentationCompletion = @Sendable (DefragmentationError?) -> Void
+
     package let path: String
     private let committer: Committer
     private let thread: BackgroundThread
@@ -44,10 +47,9 @@ package final class LMDBStore: OrderedStore, Sendable {
     package static func open(
         _ path: String, _ options: StoreOptions = StoreOptions(), completion: @escaping Completion = { _, _ in }
     ) throws(StoreError) -> LMDBStore {
-        LMDBStore(
-            path,
-            Committer(
-                try Environment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage), options, completion))
+        let environment = try Environment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage)
+        try Defragmentation.removeCopy(in: path)
+        return LMDBStore(path, Committer(environment, options, completion))
     }
 
     private init(_ path: String, _ committer: Committer) {
@@ -88,11 +90,12 @@ package final class LMDBStore: OrderedStore, Sendable {
         committer.queue.push(.batch(batch))
     }
 
-    /// Returns the space of free pages to the file system, in slices between commits. Calls `done` on the store's thread with the
-    /// number of bytes.
-    package func giveBackSpace(_ done: @escaping @Sendable (Result<Int, StoreError>) -> Void) {
-        committer.queue.push(.giveBack(GiveBack(before: committer.environment.allocatedBytes(), done: done)))
-    }
+    /// Repacks everything submitted so far into a new file, while commits and reads go on. A request that arrives during a pass is
+    /// served by the next one.
+    package func defragment(_ done: @escaping DefragmentationCompletion) { committer.queue.push(.defragment(done)) }
+
+    /// Fails all requests for defragmentation. Call this and `waitUntilCommitted` before moving the directory or calling `saveIndex`.
+    package func cancelDefragmentation() { committer.queue.push(.cancelDefragmentation) }
 
     /// Releases the pages of the file that were read into memory. Runs on the store's thread.
     package func letGoOfPages() { committer.queue.push(.letGoOfPages) }
@@ -180,21 +183,32 @@ package final class LMDBStore: OrderedStore, Sendable {
     }
 }
 
-/// A request to return the space of free pages to the file system.
-private struct GiveBack: Sendable {
-    let before: Int
-    var mark = 0
-    let done: @Sendable (Result<Int, StoreError>) -> Void
+/// The defragmentation requests of a store. It belongs to the store's thread.
+private struct DefragmentationRequests {
+    var pass: Defragmentation?
+    /// Answered when `pass` ends.
+    var active: [LMDBStore.DefragmentationCompletion] = []
+    var waiting: [LMDBStore.DefragmentationCompletion] = []
 
-    init(before: Int, done: @escaping @Sendable (Result<Int, StoreError>) -> Void) {
-        self.before = before
-        self.done = done
+    var isEmpty: Bool { active.isEmpty && waiting.isEmpty }
+
+    mutating func endPass(_ error: DefragmentationError?) {
+        pass = nil
+        for done in active { done(error) }
+        active = []
+    }
+
+    mutating func cancel() {
+        active += waiting
+        waiting = []
+        endPass(.cancelled)
     }
 }
 
 private enum Task: Sendable {
     case batch(StoreBatch)
-    case giveBack(GiveBack)
+    case defragment(LMDBStore.DefragmentationCompletion)
+    case cancelDefragmentation
     case letGoOfPages
     case free(SpentMemory)
     case index(IndexFile, _ done: @Sendable (StoreError?) -> Void)
@@ -209,7 +223,8 @@ private final class SpentMemory: Sendable {
 
 /// The store's thread.
 private final class Committer: Sendable {
-    let environment: Environment
+    /// Replaced by a defragmentation. Readers that began earlier keep the previous one.
+    private let current: Mutex<Environment>
     let queue = BlockingQueue<Task>()
     let queuedBytes = Atomic<Int>(0)
     let committed = Atomic<UInt64>(0)
@@ -227,10 +242,12 @@ private final class Committer: Sendable {
     private let completion: LMDBStore.Completion
 
     init(_ environment: Environment, _ options: StoreOptions, _ completion: @escaping LMDBStore.Completion) {
-        self.environment = environment
+        current = Mutex(environment)
         self.options = options
         self.completion = completion
     }
+
+    var environment: Environment { current.withLock { $0 } }
 
     var isBacklogged: Bool { queuedBytes.load(ordering: .relaxed) >= options.backlogBytesMax }
 
@@ -249,54 +266,65 @@ private final class Committer: Sendable {
     }
 
     func run() {
-        while let tasks = queue.takeAll() {
+        var requests = DefragmentationRequests()
+        // Closing a replaced file frees all its blocks, which can take seconds. That must not happen on a reader's thread.
+        var replaced: [Environment] = []
+        while let tasks = nextTasks(isBusy: !requests.isEmpty, isPolling: !replaced.isEmpty) {
             var batches: [StoreBatch] = []
             for task in tasks {
                 switch task {
                 case .batch(let batch): batches.append(batch)
-                case .giveBack(let job):
-                    commitAll(batches)
-                    batches = []
-                    giveBack(job)
+                case .defragment(let done): requests.waiting.append(done)
+                case .cancelDefragmentation: requests.cancel()
                 // Only this thread moves the map, so its address cannot change now.
                 case .letGoOfPages: MappedPages.letGo(of: environment.path + "/" + Environment.dataFile, .data)
                 case .free(let spent): spent.memory.withLock { $0 = nil }
                 case .index(let file, let done):
-                    commitAll(batches)
+                    commitAll(batches, copyingTo: requests.pass)
                     batches = []
                     done(begin(file))
                 }
             }
-            commitAll(batches)
+            commitAll(batches, copyingTo: requests.pass)
+            if !requests.isEmpty { defragmentSlice(&requests, &replaced) }
+            for i in replaced.indices.reversed() where isKnownUniquelyReferenced(&replaced[i]) { replaced.remove(at: i) }
         }
+        requests.cancel()
     }
 
-    private func commitAll(_ batches: [StoreBatch]) {
+    private func nextTasks(isBusy: Bool, isPolling: Bool) -> [Task]? {
+        isBusy ? queue.takeAll(atMost: 0) : isPolling ? queue.takeAll(atMost: 100_000_000) : queue.takeAll()
+    }
+
+    private func commitAll(_ batches: [StoreBatch], copyingTo pass: Defragmentation?) {
         var rest = batches[...]
         while !rest.isEmpty {
             let group = rest.prefix(groupCount(rest))
             rest = rest.dropFirst(group.count)
             finish(group)
         }
+        // If a commit has failed, the pass ends before its next slice.
+        pass?.sourceCommitted(batches)
     }
 
-    /// Handles one slice. The rest is queued behind whatever has arrived in the meantime.
-    private func giveBack(_ job: GiveBack) {
-        var job = job
-        do throws(StoreError) {
-            if job.mark == 0 { unsafe try environment.commitAnew { unsafe noteIndex($0, []) } }
-            let free = try environment.freePages(after: job.mark, pagesMax: Committer.pagesInSlice)
-            for run in free.runs { try environment.giveBack(run) }
-            let size = environment.allocatedBytes()
-            allocated.store(size, ordering: .relaxed)
-            guard let next = free.next else { return job.done(.success(max(0, job.before - size))) }
-            job.mark = next
-            queue.push(.giveBack(job))
-        } catch { job.done(.failure(error)) }
+    private func defragmentSlice(_ requests: inout DefragmentationRequests, _ replaced: inout [Environment]) {
+        if requests.active.isEmpty { (requests.active, requests.waiting) = (requests.waiting, []) }
+        if let failure = failure.withLock({ $0 }) { return requests.endPass(.storeFailed(failure)) }
+        do throws(DefragmentationError) {
+            if requests.pass == nil { requests.pass = try Defragmentation(environment, sliceBytes: options.defragmentationSliceBytes) }
+            guard let pass = requests.pass, try pass.copySlice(index: index.withLock { $0 }) else { return }
+            try pass.replaceSource()
+            replaced.append(environment)
+            let copy = pass.copy
+            current.withLock { $0 = copy }
+        } catch {
+            if case .storeFailed(let cause) = error { failure.withLock { $0 = cause } }
+            return requests.endPass(error)
+        }
+        pinned.store(0, ordering: .relaxed)
+        noteSizes()
+        requests.endPass(nil)
     }
-
-    /// These 16 MiB take a few milliseconds.
-    private static let pagesInSlice = 4096
 
     /// How many batches fit into one transaction; at least one.
     private func groupCount(_ batches: ArraySlice<StoreBatch>) -> Int {

@@ -29,6 +29,15 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
         }
     }
 
+    /// What went wrong, without the advice that applies when the store itself has stopped.
+    var cause: String {
+        switch self {
+        case .failed(let call, let path, let code): "\(call) \(path): \(StoreError.text(code))"
+        case .damaged(let path, let what): "\(path) is damaged: \(what)"
+        default: description
+        }
+    }
+
     /// True when the disk or the file system's quota is full.
     package var isDiskFull: Bool {
         if case .failed(_, _, let code) = self { return code == ENOSPC || code == EDQUOT || code == MDB_MAP_FULL }

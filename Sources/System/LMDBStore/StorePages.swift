@@ -62,6 +62,15 @@ final class StorePages {
 
     deinit { close(descriptor) }
 
+    /// Whether `other` is a descriptor of the same file.
+    func isSameFile(as other: Int32) throws(StoreError) -> Bool {
+        var (own, others) = (stat(), stat())
+        guard unsafe fstat(descriptor, &own) == 0, unsafe fstat(other, &others) == 0 else {
+            throw .failed(call: "stat", path: path, code: errno)
+        }
+        return own.st_dev == others.st_dev && own.st_ino == others.st_ino
+    }
+
     // MARK: Bytes
 
     /// A part of the file. Its memory is aligned for reads past the cache.

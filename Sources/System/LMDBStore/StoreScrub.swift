@@ -33,9 +33,11 @@ package final class StoreScrub: @unchecked Sendable {
         let reader = try environment.acquireReader()
         defer { environment.release(reader) }
         pages.forget()
+        // A defragmentation or a snapshot may have given the name to another file, whose pages this reader does not protect.
+        let isSameFile = try pages.isSameFile(as: environment.descriptor())
         do throws(PageDamage) {
             // Two commits later its place belongs to another mark. Then nothing was read.
-            guard let mark = try pages.mark(of: reader.state) else {
+            guard isSameFile, let mark = try pages.mark(of: reader.state) else {
                 var same = start
                 (same.bytes, same.records, same.isAtEnd) = (0, 0, false)
                 return same

@@ -20,7 +20,8 @@ import struct Synchronization.Atomic
 package enum Failpoint: Int, CaseIterable, Sendable {
     case logWrite, logWritten, logSync, logSynced, logCut, logCutRename, logCutRenamed, logSpare, logRepair
     case snapSave, snapRename
-    case storeCommit, storeWritten, storeCommitted, storeGrow, storeGiveBack
+    case storeCommit, storeWritten, storeCommitted, storeGrow
+    case storeDefragCopy, storeDefragRename, storeDefragRenamed
     case snapshotKept, snapshotMarked, snapshotSwap
     case memberPropose
 
@@ -41,7 +42,9 @@ package enum Failpoint: Int, CaseIterable, Sendable {
         case .storeWritten: "store.written"
         case .storeCommitted: "store.committed"
         case .storeGrow: "store.grow"
-        case .storeGiveBack: "store.give-back"
+        case .storeDefragCopy: "store.defrag.copy"
+        case .storeDefragRename: "store.defrag.rename"
+        case .storeDefragRenamed: "store.defrag.renamed"
         case .snapshotKept: "snapshot.kept"
         case .snapshotMarked: "snapshot.marked"
         case .snapshotSwap: "snapshot.swap"

@@ -209,7 +209,7 @@ final class Victim {
         batch.number = applied
         store.submit(batch)
         // This runs often, so that crashes hit it. A mistake would show as lost data at the next start.
-        if applied % 3 == 0 { store.giveBackSpace { _ in } }
+        if applied % 3 == 0 { store.defragment { _ in } }
         batch = StoreBatch(number: 0)
     }
 

@@ -34,9 +34,6 @@ uint32_t covey_event_bits(const struct epoll_event *event);
 struct covey_faults { long major, minor; };
 struct covey_faults covey_page_faults(void);
 
-// Gives the blocks of a part of a file back to the file system. The file keeps its length. Returns 0 or errno.
-int covey_punch_hole(int descriptor, int64_t offset, int64_t length);
-
 // Makes writes to a file bypass the page cache, or not (O_DIRECT). Returns 0 or errno.
 int covey_bypass_cache(int descriptor, int bypass);
 
