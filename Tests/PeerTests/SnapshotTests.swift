@@ -55,7 +55,7 @@ private final class Noise: DatabaseSource, @unchecked Sendable {
 private final class Image: DatabaseSource, @unchecked Sendable {
     // Changed before it is sent; then one thread of the transport's reads it.
     var bytes: Bytes
-    let trees: [BoltTree]?
+    var trees: [BoltTree]?
     private var at = 0
     var byteCount: Int { bytes.count }
 
@@ -223,6 +223,20 @@ private func memory() -> Int {
             }
             #expect(view.count(.meta) == 1)
         }
+    }
+
+    /// Without the trees it arrives as a file, as from etcd.
+    @Test(arguments: [true, false])
+    func `a database with an invalid record is refused before raft sees it`(hasTrees: Bool) throws {
+        let test = try TestLoop()
+        let (a, b) = try test.pair(checksDatabases: true)
+        let image = Image(records: 3, valueBytes: 10)
+        if !hasTrees { image.trees = nil }
+        a.transport.sendSnapshot(snapshot(a, b), database: image)
+        #expect(test.run { !a.snapshotResults.isEmpty })
+        #expect(a.snapshotResults == [false] && b.snapshots.isEmpty)
+        #expect(b.reports.contains { $0.contains("which is not a revision") }, "\(b.reports)")
+        #expect(test.run { test.files().isEmpty })
     }
 
     @Test func `a disk that cannot take it is said to the sender`() throws {

@@ -31,7 +31,8 @@ final class TestMember: PeerTransportOwner {
 
     init(
         _ loop: EventLoop, _ id: UInt64, cluster: UInt64 = 0xc1, folder: String, version: String = "3.5.21",
-        tlsServer: TLSContext? = nil, tlsClient: TLSContext? = nil, port: Int = 0, dialsFrom ownAddress: String? = nil
+        tlsServer: TLSContext? = nil, tlsClient: TLSContext? = nil, port: Int = 0, dialsFrom ownAddress: String? = nil,
+        checksDatabases: Bool = false
     ) throws {
         self.id = MemberID(id)
         scheme = tlsServer == nil ? "http" : "https"
@@ -39,6 +40,7 @@ final class TestMember: PeerTransportOwner {
         settings.serverVersion = version
         settings.snapshotDirectory = folder
         settings.storePath = folder + "/store"
+        settings.checksDatabases = checksDatabases
         settings.ownAddress = ownAddress.flatMap { SocketAddress.literal(host: $0, port: "0") }
         // The port is known only after listening; a free one is found first.
         self.port = port == 0 ? freePort() : port
@@ -110,15 +112,15 @@ final class TestLoop {
         return all
     }
 
-    func member(_ id: UInt64, cluster: UInt64 = 0xc1, version: String = "3.5.21") throws -> TestMember {
-        let member = try TestMember(loop, id, cluster: cluster, folder: folder, version: version)
+    func member(_ id: UInt64, cluster: UInt64 = 0xc1, version: String = "3.5.21", checksDatabases: Bool = false) throws -> TestMember {
+        let member = try TestMember(loop, id, cluster: cluster, folder: folder, version: version, checksDatabases: checksDatabases)
         members.append(member)
         return member
     }
 
     /// Two members who know each other, with streams both ways.
-    func pair() throws -> (TestMember, TestMember) {
-        let (a, b) = (try member(0xa1), try member(0xb2))
+    func pair(checksDatabases: Bool = false) throws -> (TestMember, TestMember) {
+        let (a, b) = (try member(0xa1), try member(0xb2, checksDatabases: checksDatabases))
         a.transport.setPeer(b.id, urls: [b.url])
         b.transport.setPeer(a.id, urls: [a.url])
         #expect(run { a.hasStreams(to: b) && b.hasStreams(to: a) })

@@ -127,7 +127,7 @@ import Testing
         membership.setDowngrade(.init(isEnabled: true, target: "3.4.0"), into: &batch)
         store.submit(batch)
         var restored = Membership()
-        restored.restore(store.view())
+        try restored.restore(store.view())
         #expect(restored.members == membership.members)
         #expect(restored.members.map(\.id.rawValue) == [2, 3, 4])
         #expect(restored[MemberID(2)]?.name == "two")

@@ -50,10 +50,11 @@ struct EtcdImport {
     /// Copies the database, with the members as the log knows them.
     func fillStore(_ path: String) throws(CtlFailure) {
         let facts = source.facts
+        var check = RecordCheck()
         do throws(ImageLoadError) {
             try ImageLoad.load(
                 source.database.path, into: path, leavingOut: [.members, .membersRemoved],
-                check: { table, key, value in RecordCheck.wrong(table, key, value) },
+                check: { table, key, value in check.wrong(table, key, value) },
                 adding: { load throws(StoreError) in
                     for member in membership.members { try load.put(.members, storeKey(member.id), member.json) }
                     for id in membership.removed.sorted() {

@@ -38,7 +38,7 @@ enum ExportCommand {
         let log = try source.log()
         let store = try source.store()
         let applied = StateMachine.appliedIndex(in: store.view())
-        let limit = log.commitIndex(voters: voters(store))
+        let limit = log.commitIndex(voters: try voters(store))
         if limit < log.lastIndex {
             console.warn(
                 "entries at the end of the log are not known to be committed and are left out",
@@ -62,9 +62,9 @@ enum ExportCommand {
         console.info("exported snapshot", [("path", file)], json: [("index", "\(max(applied, limit))")])
     }
 
-    private static func voters(_ store: LMDBStore) -> [MemberID] {
+    private static func voters(_ store: LMDBStore) throws(CtlFailure) -> [MemberID] {
         var membership = Membership()
-        membership.restore(store.view())
+        do { try membership.restore(store.view()) } catch { throw CtlFailure(.error, "\(store.path): \(error)") }
         return membership.voters.map(\.id)
     }
 

@@ -15,7 +15,10 @@ struct Founding {
     /// The log consists of one entry for each member.
     var index: LogIndex { LogIndex(founders.members.count) }
 
-    var tooFar: CtlFailure { CtlFailure(.error, "--bump-revision=\(bump) leads beyond the greatest revision, \(Int64.max)") }
+    /// Leaves half of the revisions that the index can hold for later writes.
+    private static let revisionMax = RevisionKey.mainMax / 2
+
+    var tooFar: CtlFailure { CtlFailure(.error, "--bump-revision=\(bump) leads beyond the greatest revision, \(Self.revisionMax)") }
 
     /// `revision`: the revision of the data. Nil when adding to it would exceed the largest revision.
     func records(after revision: Int64) -> [Record]? {
@@ -26,7 +29,7 @@ struct Founding {
         records += founders.members.map { (.members, Bytes($0.id.description.utf8), $0.json, false) }
         guard bump > 0 else { return records }
         let (main, isOver) = UInt64(revision).addingReportingOverflow(bump)
-        guard !isOver, let main = Int64(exactly: main), main < Int64.max else { return nil }
+        guard !isOver, let main = Int64(exactly: main), main <= Self.revisionMax else { return nil }
         let key = RevisionKey.encode(Revision(main: main, sub: 0))
         return records + [(.key, key, [], true), (.meta, Bytes("scheduledCompactRev".utf8), key, false)]
     }

@@ -31,7 +31,7 @@ enum InspectCommand {
         let store = try CoveyDirectory.open(data.store)
         let view = store.view()
         var membership = Membership()
-        membership.restore(view)
+        do { try membership.restore(view) } catch { throw CtlFailure(.error, "\(data.store): \(error)") }
         var remains = Remains(
             log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: StoredRevision.newest(in: view), membership)
         for line in NoteFile(data.neighboursFile).read() where line.count == 5 {

@@ -110,12 +110,13 @@ enum RestoreCommand {
     ) throws(CtlFailure) {
         var facts = ImageFacts()
         var tooFar = false
+        var check = RecordCheck()
         do throws(ImageLoadError) {
             try ImageLoad.load(
                 file.path, into: site.data.store, leavingOut: [.members, .membersRemoved],
                 check: { table, key, value in
                     facts.note(table, key, value)
-                    return RecordCheck.wrong(table, key, value)
+                    return check.wrong(table, key, value)
                 },
                 adding: { load throws(StoreError) in
                     if let version = loweredVersion(facts) {

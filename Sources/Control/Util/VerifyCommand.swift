@@ -48,12 +48,13 @@ enum VerifyCommand {
             var facts = ImageFacts()
             var records = 0
             var keyRecords = 0
+            var check = RecordCheck()
             for table in StoreTable.allCases {
                 guard let bucket = try image.bucket(table.bucketName) else {
                     throw BoltDamage("it has no bucket \(table.bucketName), so it is not a database of etcd")
                 }
                 try image.forEach(bucket) { key, value throws(BoltDamage) in
-                    if let wrong = RecordCheck.wrong(table, key, value) { throw BoltDamage(wrong) }
+                    if let wrong = check.wrong(table, key, value) { throw BoltDamage(wrong) }
                     facts.note(table, key, value)
                     records += 1
                     if table == .key { keyRecords += 1 }
@@ -87,9 +88,10 @@ enum VerifyCommand {
         let view = store.view()
         var records = 0
         var wrong: String?
+        var check = RecordCheck()
         for table in StoreTable.allCases {
             view.scan(table, from: [], to: nil) { key, value in
-                wrong = RecordCheck.wrong(table, key, value)
+                wrong = check.wrong(table, key, value)
                 records += 1
                 return wrong == nil
             }

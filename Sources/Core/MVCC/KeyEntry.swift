@@ -38,6 +38,7 @@ struct KeyEntries {
     private static let tombstoneFlag: UInt32 = 1 << 30
     private static let sizedFlag: UInt32 = 1 << 29
     private static let lengthMask: UInt32 = (1 << 29) - 1
+    static let keyBytesMax = Int(lengthMask)
     private static let singleHeader = 16
     private static let fullHeader = 40
     private static let tombstoneBit: UInt64 = 1 << 63

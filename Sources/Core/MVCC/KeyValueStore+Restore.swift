@@ -14,20 +14,19 @@ package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
     case badKeyValue(Revision)
     case outOfOrder(Revision)
     case badCompactionRecord(String)
-    /// A bad record of users, roles, leases or alarms.
+    /// A bad record of any table but that of revisions.
     case badRecord(StoreTable, [UInt8])
 
-    package var description: String {
-        let what =
-            switch self {
-            case .badRevisionKey(let key): "its key table holds \(Hexadecimal.encode(key)), which is not a revision"
-            case .badKeyValue(let revision): "the pair stored at revision \(revision) cannot be decoded"
-            case .outOfOrder(let revision): "the pair stored at revision \(revision) does not follow the one before it"
-            case .badCompactionRecord(let name): "its record \(name) is no revision"
-            case .badRecord(let table, let record):
-                "its table \(table.bucketName) holds \(Hexadecimal.encode(record)), which cannot be decoded"
-            }
-        return "the store is damaged: \(what). Replace the member from a healthy one, or restore a backup."
+    package var description: String { "the store is damaged: \(cause). Replace the member from a healthy one, or restore a backup." }
+
+    package var cause: String {
+        switch self {
+        case .badRevisionKey(let key): "its key table holds \(Hexadecimal.encode(key)), which is not a revision"
+        case .badKeyValue(let revision): "the pair stored at revision \(revision) cannot be decoded"
+        case .outOfOrder(let revision): "the pair stored at revision \(revision) does not follow the one before it"
+        case .badCompactionRecord(let name): "its record \(name) is no revision"
+        case .badRecord(let table, let record): "its table \(table.bucketName) holds an invalid record, \(Hexadecimal.encode(record))"
+        }
     }
 }
 

@@ -20,6 +20,7 @@ struct RunReader: PieceReader {
     private var isAtEnd = false
     /// Deletions that are to be taken in their place among the revisions.
     private var forgotten = Forgotten.List()
+    private var check = RevisionCheck()
 
     init(revisionsMost: Int = RunReader.revisionsMost) { self.revisionsMost = revisionsMost }
 
@@ -34,18 +35,18 @@ struct RunReader: PieceReader {
         if isAtEnd { return nil }
         var run = RestoredRun()
         var following: [UInt8]?
-        var forgotten = forgotten
+        var (forgotten, check) = (forgotten, check)
         view.scan(.key, from: from, to: nil) { key, value in
             if run.count >= revisionsMost || run.keyBytes >= RunReader.keyBytesMost {
                 following = [UInt8](key)
                 return false
             }
             forgotten.move(before: key, to: &run)
-            run.add(key, value)
+            run.add(key, value, &check)
             return run.failure == nil
         }
         if following == nil { forgotten.move(before: nil, to: &run) }
-        self.forgotten = forgotten
+        (self.forgotten, self.check) = (forgotten, check)
         run.sort()
         if let following { from = following } else { isAtEnd = true }
         return run
@@ -98,16 +99,13 @@ struct RestoredRun: Sendable {
 
     // MARK: Filling
 
-    mutating func add(_ key: RawSpan, _ value: RawSpan) {
-        guard let (revision, isTombstone) = RevisionKey.decode(key) else { return failure = .badRevisionKey([UInt8](key)) }
-        guard let parts = StoredKeyValue(value) else { return failure = .badKeyValue(revision) }
+    mutating func add(_ key: RawSpan, _ value: RawSpan, _ check: inout RevisionCheck) {
+        let revision: Revision, isTombstone: Bool, parts: StoredKeyValue
+        do throws(RestoreError) { (revision, isTombstone, parts) = try check.decode(key, value) } catch { return failure = error }
         newestRevision = max(newestRevision, revision.main)
         if parts.key.isEmpty {
             // A restore that raises the revision writes such a record to mark the new one.
             return orphans.append((revision, isTombstone))
-        }
-        guard isTombstone || parts.modRevision == revision.main && parts.version > 0 && parts.createRevision > 0 else {
-            return failure = .badKeyValue(revision)
         }
         var item = Item(
             main: revision.main, sub: UInt32(revision.sub), keyStart: UInt32(keys.count), keyCount: UInt32(parts.key.count),

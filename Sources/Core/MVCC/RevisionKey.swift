@@ -7,6 +7,9 @@ import Foundations
 package enum RevisionKey {
     @inlinable package static var putCount: Int { 17 }
     package static let tombstoneCount = 18
+    /// The index keeps two flags in the top bits of a main revision, and has 32 bits for a sub revision.
+    package static let mainMax: Int64 = (1 << 62) - 1
+    private static let subMax = Int64(UInt32.max)
 
     package static func encode(_ revision: Revision, isTombstone: Bool = false) -> [UInt8] {
         var bytes: [UInt8] = []
@@ -44,7 +47,7 @@ package enum RevisionKey {
         if isTombstone && bytes[byte: 17] != 0x74 { return nil }
         let main = unsafe Int64(bigEndian: bytes.unsafeLoadUnaligned(fromByteOffset: 0, as: Int64.self))
         let sub = unsafe Int64(bigEndian: bytes.unsafeLoadUnaligned(fromByteOffset: 9, as: Int64.self))
-        guard main >= 0, sub >= 0 else { return nil }
+        guard main >= 0, main <= mainMax, sub >= 0, sub <= subMax else { return nil }
         return (Revision(main: main, sub: sub), isTombstone)
     }
 }

@@ -40,7 +40,7 @@ final class StoreImage: DatabaseSource, @unchecked Sendable {
         image = try store.snapshot(digest: false)
         let view = image.view
         var membership = Membership()
-        membership.restore(view)
+        do { try membership.restore(view) } catch { throw .damaged(path: store.path, what: error.cause) }
         document = membership.snapshotDocument
         index = StateMachine.appliedIndex(in: view)
         term = StateMachine.appliedTerm(in: view)

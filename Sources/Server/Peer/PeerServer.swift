@@ -104,9 +104,9 @@ extension PeerTransport {
         snapshotsSeen += 1
         let sink: any SnapshotSink
         if let store = settings.storePath, let trees = request.header("x-covey-image-trees").flatMap({ BoltTree.parse($0) }) {
-            sink = SnapshotStore("\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasSums)
+            sink = SnapshotStore("\(store).incoming-\(snapshotsSeen)", trees, sums: settings.storeHasSums, checks: settings.checksDatabases)
         } else {
-            sink = SnapshotFile("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)")
+            sink = SnapshotFile("\(settings.snapshotDirectory)/tmp\(Clock.wall())-\(snapshotsSeen)", checks: settings.checksDatabases)
         }
         let receiver = SnapshotReceiver(self, call, sink)
         snapshotsUnderWay[ObjectIdentifier(receiver)] = receiver

@@ -33,6 +33,8 @@ package final class PeerTransport {
         package var storePath: String?
         /// Whether the records of these stores get checksums.
         package var storeHasSums = true
+        /// Refuses a database on which a member could not start. Only tests of the transport, which send arbitrary bytes, turn it off.
+        package var checksDatabases = true
         package var electionTimeout: UInt64 = 1_000_000_000
         /// Accept other members' certificates without comparing them with the address from which they connect.
         package var skipsAddressCheck = false

@@ -2,7 +2,9 @@
 
 import Foundations
 import Glibc
+import LMDBStore
 import Linux
+import State
 
 protocol SnapshotSink: AnyObject, Sendable {
     func write(_ bytes: Bytes) throws(PeerFailure)
@@ -17,9 +19,13 @@ protocol SnapshotSink: AnyObject, Sendable {
 // Sent to the writing thread and used only there, one call after the other.
 final class SnapshotFile: SnapshotSink, @unchecked Sendable {
     private let path: String
+    private let checks: Bool
     private var descriptor: Int32 = -1
 
-    init(_ path: String) { self.path = path }
+    init(_ path: String, checks: Bool) {
+        self.path = path
+        self.checks = checks
+    }
 
     deinit { if descriptor >= 0 { close(descriptor) } }
 
@@ -43,6 +49,12 @@ final class SnapshotFile: SnapshotSink, @unchecked Sendable {
         guard fsync(descriptor) == 0 else { throw failed("fsync") }
         guard close(descriptor) == 0 else { throw failed("close") }
         descriptor = -1
+        // Once raft has accepted the snapshot, the member cannot go back to its own store.
+        guard checks else { return }
+        var check = RecordCheck()
+        do throws(ImageLoadError) {
+            try ImageLoad.verify(path) { table, key, value in check.wrong(table, key, value) }
+        } catch { throw PeerFailure(description: "\(error)") }
     }
 
     func remove() {

@@ -7,6 +7,7 @@ import FileFormats
 import Foundations
 import LMDBStore
 import MVCC
+import State
 
 // Sent to the writing thread and used only there, one call after the other.
 final class SnapshotStore: SnapshotSink, @unchecked Sendable {
@@ -14,9 +15,11 @@ final class SnapshotStore: SnapshotSink, @unchecked Sendable {
     private let sums: Bool
     private var stream: BoltStream
     private var load: BulkLoad?
+    private var check: RecordCheck?
 
     /// `sums`: whether its records get checksums.
-    init(_ folder: String, _ trees: [BoltTree], sums: Bool) {
+    init(_ folder: String, _ trees: [BoltTree], sums: Bool, checks: Bool) {
+        check = checks ? RecordCheck() : nil
         self.folder = folder
         self.sums = sums
         stream = BoltStream(trees)
@@ -32,6 +35,7 @@ final class SnapshotStore: SnapshotSink, @unchecked Sendable {
             try stream.feed(bytes.rawSpan) { bucket, key, value throws(BoltDamage) in
                 // Newer members may have additional buckets, which are ignored as in any image.
                 guard failure == nil, let table = SnapshotStore.tables[bucket] else { return }
+                if let wrong = check?.wrong(table, key, value) { throw BoltDamage(wrong) }
                 do throws(StoreError) { try load.put(table, key, value, append: table == .key) } catch { failure = error }
             }
             if let failure { throw failure }

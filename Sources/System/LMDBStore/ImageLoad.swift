@@ -30,22 +30,11 @@ package enum ImageLoad {
         check: (StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? = { _, _, _ in nil },
         adding: (BulkLoad) throws(StoreError) -> Void = { _ in }
     ) throws(ImageLoadError) {
-        let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
-        guard descriptor >= 0 else { throw .file(call: "open", path: path, code: errno) }
-        defer { close(descriptor) }
-        var status = stat()
-        guard unsafe fstat(descriptor, &status) == 0 else { throw .file(call: "stat", path: path, code: errno) }
-        do {
-            let image = try BoltImage(fileBytes: Int(status.st_size)) { offset, count throws(BoltDamage) in
-                try read(descriptor, offset, count)
-            }
+        try withImage(path) { image in
             discard(folder)
             let load = try BulkLoad(folder, sums: sums)
             for table in StoreTable.allCases where !tables.contains(table) {
-                guard let bucket = try image.bucket(table.bucketName) else {
-                    if table == .key || table == .meta { throw ImageLoadError.missing(path: path, bucket: table.bucketName) }
-                    continue
-                }
+                guard let bucket = try bucket(table, image, path) else { continue }
                 var failure: StoreError?
                 try image.forEach(bucket) { key, value throws(BoltDamage) in
                     guard failure == nil else { return }
@@ -56,6 +45,38 @@ package enum ImageLoad {
             }
             try adding(load)
             try load.finish()
+        }
+    }
+
+    /// Reads the image as `load` does, and writes nothing.
+    package static func verify(_ path: String, check: (StoreTable, _ key: RawSpan, _ value: RawSpan) -> String?) throws(ImageLoadError) {
+        try withImage(path) { image in
+            for table in StoreTable.allCases {
+                guard let bucket = try bucket(table, image, path) else { continue }
+                try image.forEach(bucket) { key, value throws(BoltDamage) in
+                    if let wrong = check(table, key, value) { throw BoltDamage(wrong) }
+                }
+            }
+        }
+    }
+
+    private static func bucket(_ table: StoreTable, _ image: BoltImage, _ path: String) throws -> BoltBucket? {
+        let bucket = try image.bucket(table.bucketName)
+        if bucket == nil, table == .key || table == .meta { throw ImageLoadError.missing(path: path, bucket: table.bucketName) }
+        return bucket
+    }
+
+    private static func withImage(_ path: String, _ body: (BoltImage) throws -> Void) throws(ImageLoadError) {
+        let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw .file(call: "open", path: path, code: errno) }
+        defer { close(descriptor) }
+        var status = stat()
+        guard unsafe fstat(descriptor, &status) == 0 else { throw .file(call: "stat", path: path, code: errno) }
+        do {
+            let image = try BoltImage(fileBytes: Int(status.st_size)) { offset, count throws(BoltDamage) in
+                try read(descriptor, offset, count)
+            }
+            try body(image)
         } catch let error as BoltDamage {
             throw .damage(path: path, error)
         } catch let error as StoreError {

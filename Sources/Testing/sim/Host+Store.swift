@@ -124,7 +124,7 @@ extension Host {
         let image = disk.store.crashed()
         let view = image.view()
         var membership = Membership()
-        membership.restore(view)
+        do { try membership.restore(view) } catch { unreachable("\(error)") }
         let isOld = world.breakage == .sendsOldStores
         let index = isOld ? node.state.appliedIndex : StateMachine.appliedIndex(in: view)
         let term = isOld ? node.state.appliedTerm : StateMachine.appliedTerm(in: view)

@@ -58,6 +58,7 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     case unknownRequest(index: LogIndex)
     case badMembershipChange(index: LogIndex)
     case clusterVersionAboveOwn(cluster: ClusterVersion, own: ClusterVersion)
+    case termBehindStore(index: LogIndex, term: Term, storeTerm: Term)
 
     /// The same entry will come again at the next start.
     private static let remedy =
@@ -77,6 +78,9 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
             "invalid downgrade; server version is lower than determined cluster version: the cluster is at \(cluster.short), this "
                 + "member at \(own.short). Start it with --api-level=\(cluster.short) or higher, with a newer release if it has no such "
                 + "level, or lower the cluster first, with `downgrade enable`."
+        case .termBehindStore(let index, let term, let storeTerm):
+            "committed entry \(index) has term \(term), but the store claims term \(storeTerm): the store is damaged or belongs to "
+                + "another log. Replace the member from a healthy one, or restore a backup."
         }
     }
 }

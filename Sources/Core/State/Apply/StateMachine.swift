@@ -72,6 +72,7 @@ package final class StateMachine {
         self.settings = settings
         header = AnswerHeader(cluster: settings.cluster, member: settings.member)
         let view = store.view()
+        try RecordCheck.checkAllButRevisions(view)
         var lessor = Lessor(settings.lease)
         try lessor.restore(view)
         kv = try KeyValueStore(store, breather: breather) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
@@ -82,7 +83,7 @@ package final class StateMachine {
             tokens: SimpleTokens(timeToLive: settings.tokenTimeToLive))
         try auth.restore(view)
         membership = Membership(learnersMax: settings.learnersMax)
-        membership.restore(view)
+        try membership.restore(view)
         try alarms.restore(view)
 
         let index = StateMachine.number(StateMachine.indexKey, in: view)
@@ -173,7 +174,7 @@ package final class StateMachine {
     package func apply(
         index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
     ) -> Applied {
-        check(index, term)
+        if let reason = check(index, term) { return Applied(effect: .halt(reason)) }
         kv.hide()
         let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
         // An entry that stops the member does not count. After a restart it comes again, perhaps to a release that can apply it.
@@ -204,9 +205,10 @@ package final class StateMachine {
         return applied
     }
 
-    private func check(_ index: LogIndex, _ term: Term) {
+    private func check(_ index: LogIndex, _ term: Term) -> HaltReason? {
         invariant(index > appliedIndex, "entry \(index) applied after \(appliedIndex)")
-        invariant(term >= appliedTerm, "entry \(index) of term \(term) after one of term \(appliedTerm)")
+        // The applied term may have come from a damaged snapshot.
+        return term >= appliedTerm ? nil : .termBehindStore(index: index, term: term, storeTerm: appliedTerm)
     }
 
     private func advance(to index: LogIndex, term: Term) {
@@ -217,7 +219,9 @@ package final class StateMachine {
 
     /// Applies a membership entry. Raft must be told about the result.
     package func applyMembershipChange(index: LogIndex, term: Term, data: RawSpan) -> AppliedMembershipChange {
-        check(index, term)
+        if let reason = check(index, term) {
+            return AppliedMembershipChange(requestID: 0, kind: 0, node: .none, change: nil, failure: nil, halt: reason, removesSelf: false)
+        }
         kv.hide()
         let applied = applyMembershipChange(data, index: index)
         if applied.halt == nil { advance(to: index, term: term) }

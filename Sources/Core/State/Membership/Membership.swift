@@ -202,22 +202,26 @@ package struct Membership {
     private static let versionKey = Bytes("clusterVersion".utf8)
     private static let downgradeKey = Bytes("downgrade".utf8)
 
-    package mutating func restore(_ view: any StoreView) {
+    package mutating func restore(_ view: any StoreView) throws(RestoreError) {
         self = Membership(learnersMax: learnersMax)
+        var failure: RestoreError?
         view.scan(.members, from: [], to: nil) { key, value in
             guard let member = Member(json: Bytes(value)) else {
-                unreachable("a stored member does not parse: \(String(decoding: Bytes(value), as: UTF8.self))")
+                failure = .badRecord(.members, Bytes(key))
+                return false
             }
             byID[member.id] = member
             return true
         }
         view.scan(.membersRemoved, from: [], to: nil) { key, _ in
             guard let id = MemberID(hexadecimal: String(decoding: Bytes(key), as: UTF8.self)) else {
-                unreachable("a removed member's key is no id: \(Hexadecimal.encode(Bytes(key)))")
+                failure = .badRecord(.membersRemoved, Bytes(key))
+                return false
             }
             removed.insert(id)
             return true
         }
+        if let failure { throw failure }
         view.get(.cluster, Membership.versionKey.rawSpan) { value in
             if let value { version = ClusterVersion(String(decoding: Bytes(value), as: UTF8.self)) }
         }
