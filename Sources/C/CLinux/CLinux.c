@@ -80,6 +80,13 @@ int covey_start_writeback(int descriptor) {
     return sync_file_range(descriptor, 0, 0, SYNC_FILE_RANGE_WRITE) == 0 ? 0 : errno;
 }
 
+int covey_allocate(int descriptor, int64_t length) {
+    int result;
+    do result = fallocate(descriptor, 0, 0, length);
+    while (result != 0 && errno == EINTR);
+    return result == 0 ? 0 : errno;
+}
+
 int covey_spawn_confined(int program, char *const *words, int input, int output, unsigned user, unsigned group) {
     pid_t child = fork();
     if (child != 0) return child;

@@ -1,12 +1,16 @@
 // The store reports a write that a full disk cut short as an "Input/output error". People are told the real reason.
 
+import Glibc
 import Linux
 
 enum FullDisk {
     private static let belowBytes: UInt64 = 4 << 20
+    /// The errors that a full disk can cause. Any other has its own cause, however little space is left.
+    private static let symptoms = [ENOSPC, EDQUOT, EIO].map { unsafe String(cString: strerror($0)).lowercased() }
 
     /// The reason why the server does not start, after what to do when a disk is full.
     static func explain(_ reason: String, _ configuration: ServerConfiguration) -> String {
+        guard symptoms.contains(where: { reason.lowercased().contains($0) }) else { return reason }
         for place in [configuration.dataDirectory, configuration.walDirectory] where !place.isEmpty {
             guard let free = DiskSpace.freeBytes(place), free < belowBytes else { continue }
             return "the disk of \(place) is full, \(free / 1024) KiB are free: free some space there, and the member can start. \(reason)"

@@ -127,15 +127,12 @@ struct DiskFile: ~Copyable {
     }
 
     /// Reserves the space now, so that a full disk is noticed here and not by a later write. The new part reads as zeros.
+    /// A file system that cannot reserve space gets a sparse file.
     func allocate(_ size: Int) throws(DiskError) {
-        while true {
-            let status = posix_fallocate(descriptor, 0, size)
-            if status == 0 { return }
-            if status == EINTR { continue }
-            guard status == EOPNOTSUPP || status == EINVAL else { throw DiskError("fallocate", path, status) }
-            if try self.size() < size { try truncate(to: size) }
-            return
-        }
+        let status = covey_allocate(descriptor, Int64(size))
+        if status == 0 { return }
+        guard status == EOPNOTSUPP || status == ENOSYS || status == EINVAL else { throw DiskError("fallocate", path, status) }
+        if try self.size() < size { try truncate(to: size) }
     }
 
     func readAll() throws(DiskError) -> [UInt8] { try read(0..<size()) }

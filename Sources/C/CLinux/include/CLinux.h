@@ -34,6 +34,10 @@ uint32_t covey_event_bits(const struct epoll_event *event);
 struct covey_faults { long major, minor; };
 struct covey_faults covey_page_faults(void);
 
+// Reserves the blocks of a file with fallocate(2). Where that is not supported, posix_fallocate would write one byte to every block
+// instead of failing. Returns 0 or errno.
+int covey_allocate(int descriptor, int64_t length);
+
 // Makes writes to a file bypass the page cache, or not (O_DIRECT). Returns 0 or errno.
 int covey_bypass_cache(int descriptor, int bypass);
 
