@@ -52,6 +52,12 @@ struct BlackBoxTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python) && RealTools.required(RealTools.etcd35)))
+    func `large operations with kills and restarts match a real server, and every state reopens`() throws {
+        let real = try #require(RealTools.etcd35, "run: make deps")
+        try run("storage.py", ["--covey", Self.server, "--etcd35", real, "--seed", RealTools.seed])
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python) && RealTools.required(RealTools.etcd35)))
     func `large ranges in pieces are what a real server answers at once`() throws {
         let real = try #require(RealTools.etcd35, "run: make deps")
         try run("large.py", ["--server", Self.server, "--real", real, "--seed", RealTools.seed])

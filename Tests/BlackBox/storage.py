@@ -1,0 +1,459 @@
+"""The store under large operations, defragmentation, kills and restarts, with real etcd 3.5.1 as the reference.
+
+    storage.py [--covey "BINARY server"] [--seed N] [--seconds ROUNDS] [--quota MEGABYTES] [SCENARIO...]
+
+After each kind of operation a copy of the data directory must pass `covey util verify`, start, and have the same hash.
+"""
+
+import contextlib
+import hashlib
+import os
+import shutil
+import struct
+import subprocess
+import threading
+
+import grpc
+
+from cluster import Failure, Writer, expect, scenario_main, until, words
+
+NO_SPACE = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
+FLAGS = ["--max-txn-ops", "5000", "--heartbeat-interval", "20", "--election-timeout", "200"]
+FAILPOINT_EXIT = 86
+
+
+def single(stage, kind="covey", flags=(), start=True):
+    level = ["--api-level", "3.5"] if kind == "covey" else []
+    cluster = stage.unstarted(1, kind=kind, flags={"all": FLAGS + level + list(flags)})
+    return run(cluster[1]) if start else cluster[1]
+
+
+def run(node, failpoints=None):
+    """Starts a single member and waits until it serves."""
+    node.close()
+    node.start("new", [node], failpoints=failpoints)
+
+    def serves():
+        expect(node.running, "%s did not start: %s" % (node.kind, node.log()[-600:]))
+        return revision(node)
+    until("%s serves" % node.kind, serves)
+    return node
+
+
+def util(stage, *arguments, status=0):
+    done = subprocess.run([stage.programs.covey, "util", *arguments], capture_output=True, text=True)
+    expect(done.returncode == status, "util %s: exit %d: %s" % (" ".join(arguments), done.returncode, done.stderr[-600:]))
+    return done.stdout + done.stderr
+
+
+def revision(node):
+    return node.call("KV/Range", key=b"none").header.revision
+
+
+def state(node):
+    """Everything that must be equal. The hash covers all values and their history."""
+    count = node.call("KV/Range", key=b"\0", range_end=b"\0", count_only=True, seconds=60)
+    leases = sorted(lease.ID for lease in node.call("Lease/LeaseLeases").leases)
+    return count.header.revision, count.count, node.hash(), leases
+
+
+def puts(node, pairs, lease=0):
+    txn = node.type("KV/Txn")()
+    for key, value in pairs:
+        put = txn.success.add().request_put
+        put.key, put.value, put.lease = key, value, lease
+    return txn
+
+
+def deletes(node, keys):
+    txn = node.type("KV/Txn")()
+    for key in keys:
+        txn.success.add().request_delete_range.key = key
+    return txn
+
+
+def defragment(node):
+    node.call("Maintenance/Defragment", seconds=120)
+
+
+def save_snapshot(node, path):
+    request, response = node.cluster.programs.methods["/etcdserverpb.Maintenance/Snapshot"]
+    call = node.open().unary_stream("/etcdserverpb.Maintenance/Snapshot", request.SerializeToString, response.FromString)
+    with open(path, "wb") as file:
+        for chunk in call(request(), timeout=120):
+            file.write(chunk.blob)
+    return path
+
+
+def copy_data(node, target):
+    """The directory as a kill at this instant would leave it."""
+    node.pause()
+    try:
+        threads = "/proc/%d/task" % node.process.pid
+
+        def is_stopped(thread):
+            with open(os.path.join(threads, thread, "stat")) as file:
+                return file.read().rsplit(")", 1)[1].split()[0] == "T"
+        until("every thread has stopped", lambda: all(map(is_stopped, os.listdir(threads))), every=0.001)
+        subprocess.run(["cp", "-a", "--sparse=always", node.data, target], check=True)
+    finally:
+        node.resume()
+
+
+def reopens(stage, what, fill, expected):
+    """`fill` creates a data directory, which must pass verification before and after a member has run on it."""
+    node = single(stage, flags=["--force-new-cluster"], start=False)
+    fill(node.data)
+    util(stage, "verify", node.data)
+    found = state(run(node))
+    expect(found == expected, "after %s: %s, expected %s" % (what, found, expected))
+    expect(node.stop() in (0, -15), "after %s: the member stops cleanly" % what)
+    util(stage, "verify", node.data)
+    node.wipe()
+
+
+def restart_after_compaction(stage):
+    """LMDB leaves the file shorter than its last page here."""
+    node = single(stage)
+    for first in range(0, 2000, 100):
+        node.call("KV/Txn", message=puts(node, [(b"k/%d" % i, b"v" * 500) for i in range(first, first + 100)]))
+    node.call("KV/DeleteRange", key=b"k/", range_end=b"k0")
+    node.call("KV/Compact", revision=revision(node), physical=True)
+    node.put("marker", "1")
+    expected = state(node)
+    reopens(stage, "compaction", lambda target: copy_data(node, target), expected)
+    defragment(node)
+    node.stop()
+    expect(state(run(node)) == expected, "the data is the same after a restart")
+    node.stop()
+    data = os.path.join(node.data, "member", "store", "data.mdb")
+    os.truncate(data, os.path.getsize(data) - 4096 * 2)
+    expect("truncated" in util(stage, "verify", node.data, status=1), "verify reports real truncation")
+    node.start()
+    expect(node.ended() > 0 and "truncated" in node.log(), "a start reports real truncation")
+
+
+class Workload:
+    """Sends the same large operations to Covey and etcd. Only Covey is killed: etcd 3.5.1 can itself lose entries in a crash."""
+
+    def __init__(self, stage):
+        self.stage, self.random = stage, stage.random
+        self.covey, self.etcd = single(stage, flags=["--snapshot-count", "20"]), single(stage, "etcd35")
+        self.leases, self.next_lease, self.kills = [], 1, 0
+
+    def both(self, method, message=None, **fields):
+        message = message or self.covey.type(method)(**fields)
+        responses = []
+        for node in (self.covey, self.etcd):
+            response = node.call(method, message=message, seconds=120)
+            response.header.cluster_id = response.header.member_id = response.header.raft_term = 0
+            responses.append(response)
+        expect(responses[0] == responses[1], "%s: %.300s, etcd: %.300s" % (method, *responses))
+
+    def compare(self, what):
+        # etcd 3.5.1 has no hash at the compacted revision itself.
+        self.both("KV/Put", key=b"marker", value=what.encode())
+        found, expected = state(self.covey), state(self.etcd)
+        expect(found == expected, "after %s: %s, etcd has %s" % (what, found, expected))
+        return expected
+
+    def keys(self, count):
+        group = self.random.randrange(4)
+        return [b"%d/%04d" % (group, i) for i in self.random.sample(range(3000), count)]
+
+    def large_put(self, lease=0):
+        size = self.random.choice([20, 200, 500, 1500, 6000])
+        count = self.random.randint(1, 4) * min(400, 300_000 // size)
+        return "KV/Txn", puts(self.covey, [(key, self.random.randbytes(size)) for key in self.keys(count)], lease)
+
+    def scattered_delete(self):
+        return "KV/Txn", deletes(self.covey, self.keys(800))
+
+    def range_delete(self):
+        group = self.random.randrange(4)
+        return "KV/DeleteRange", self.covey.type("KV/DeleteRange")(key=b"%d/" % group, range_end=b"%d0" % group, prev_kv=True)
+
+    def revoke(self):
+        lease, self.next_lease = self.next_lease, self.next_lease + 1
+        self.both("Lease/LeaseGrant", ID=lease, TTL=3600)
+        self.both(*self.large_put(lease))
+        self.leases.append(lease)
+        return "Lease/LeaseRevoke", self.covey.type("Lease/LeaseRevoke")(ID=self.leases.pop(self.random.randrange(len(self.leases))))
+
+    def change(self):
+        return self.random.choice([self.large_put, self.large_put, self.scattered_delete, self.range_delete, self.revoke])()
+
+    def compaction(self):
+        self.both("KV/Put", key=b"marker", value=b"compaction")
+        at = revision(self.covey)
+        self.covey.call("KV/Compact", revision=at, physical=self.random.random() < 0.5, seconds=120)
+        self.etcd.call("KV/Compact", revision=at, physical=True, seconds=120)
+
+    def defragmentation(self):
+        self.compaction()
+        defragment(self.covey)
+
+    def clean_restart(self):
+        self.covey.stop()
+        run(self.covey)
+
+    def kill(self):
+        self.covey.kill()
+        self.kills += 1
+        run(self.covey)
+
+    def kill_after_compaction(self):
+        self.compaction()
+        self.kill()
+
+    def kill_during_change(self):
+        """The change is there completely or not at all, and it is there if it was acknowledged."""
+        method, message = self.change()
+        before = state(self.covey)
+        killer = threading.Timer(self.random.uniform(0, 0.02), self.covey.process.kill)
+        killer.start()
+        try:
+            acknowledged = bool(self.covey.call(method, message=message, seconds=120))
+        except grpc.RpcError:
+            acknowledged = False
+        killer.join()
+        self.kill()
+        if acknowledged or state(self.covey) != before:
+            self.etcd.call(method, message=message, seconds=120)
+
+    def kill_during_defragmentation(self):
+        self.covey.stop()
+        run(self.covey, failpoints="store.defrag.%s=exit" % self.random.choice(["copy", "rename", "renamed"]))
+        self.both(*self.change())
+        self.compaction()
+        with contextlib.suppress(grpc.RpcError):
+            defragment(self.covey)
+        expect(self.covey.ended() == FAILPOINT_EXIT, "the member ends at the failpoint")
+        util(self.stage, "verify", self.covey.data)
+        self.kill()
+        files = os.listdir(os.path.join(self.covey.data, "member", "store"))
+        expect(not [name for name in files if name.startswith("defrag")], "the unfinished copy is removed: %s" % files)
+
+
+def large_operations_with_kills(stage):
+    w = Workload(stage)
+    w.both("Lease/LeaseGrant", ID=1 << 40, TTL=3600)
+    w.leases.append(1 << 40)
+    events = [w.compaction, w.defragmentation, w.clean_restart, w.kill_after_compaction, w.kill_during_change, w.kill_during_defragmentation]
+    plan = events * (stage.programs.seconds or 2)
+    stage.random.shuffle(plan)
+    for event in plan:
+        w.both(*w.large_put())
+        for _ in range(stage.random.randint(1, 3)):
+            w.both(*w.change())
+        event()
+        expected = w.compare(event.__name__)
+        if event in (w.compaction, w.defragmentation):
+            reopens(stage, event.__name__, lambda target: copy_data(w.covey, target), expected)
+    w.both("KV/Range", key=b"\0", range_end=b"\0")
+    for node in (w.covey, w.etcd):
+        file = save_snapshot(node, os.path.join(node.directory, "snapshot.db"))
+        reopens(stage, "a restore from " + node.kind, lambda target: util(
+            stage, "snapshot", "restore", file, "--data-dir", target, "--name", "n1", "--initial-cluster", "n1=http://localhost:2380"), expected)
+    w.etcd.stop()
+    reopens(stage, "an import", lambda target: util(stage, "import", w.etcd.data, "--data-dir", target), expected)
+    return "%d events, %d kills, revision %d, %d keys" % (len(plan), w.kills, *expected[:2])
+
+
+def snapshot_install_during_defragmentation(stage):
+    """Sender and receiver defragment without a pause, and a client writes."""
+    c = stage.cluster(3, flags={"covey": ["--max-txn-ops", "5000", "--snapshot-count", "10", "--snapshot-catchup-entries", "5"]})
+    leader = c.leader()
+    follower = c.followers()[0]
+    follower.stop()
+    for group in range(40):
+        size = stage.random.choice([100, 500, 3000])
+        leader.call("KV/Txn", message=puts(leader, [(b"%d/%d" % (group % 8, i), stage.random.randbytes(size)) for i in range(100)]))
+    leader.call("KV/Compact", revision=revision(leader), physical=True)
+    stopped, errors, passes = threading.Event(), [], []
+
+    def keep_defragmenting(node):
+        while not stopped.wait(0.005):
+            try:
+                defragment(node)
+                passes.append(node.name)
+            except grpc.RpcError as error:
+                if error.code() is not grpc.StatusCode.UNAVAILABLE and "cancelled" not in error.details():
+                    errors.append(words(error))
+    threads = [threading.Thread(target=keep_defragmenting, args=(node,), daemon=True) for node in (leader, follower)]
+    writer = Writer(lambda: [leader])
+    for thread in threads:
+        thread.start()
+    until("the log is shortened", lambda: len(writer.acknowledged) >= 30)
+    follower.start("existing")
+    until("the snapshot is installed", lambda: "applied snapshot" in follower.log())
+    until("both defragment", lambda: {leader.name, follower.name} <= set(passes))
+    stopped.set()
+    writer.stop()
+    for thread in threads:
+        thread.join()
+    expect(not errors, "defragmentation failed: %s" % errors[:3])
+    c.same(revisions=2)
+    expected = state(follower)
+    follower.stop()
+    reopens(stage, "a snapshot install", lambda target: shutil.copytree(follower.data, target), expected)
+    return "%d passes" % len(passes)
+
+
+def recover_from_nospace(stage, kind, quota):
+    node = single(stage, kind, ["--quota-backend-bytes", str(quota)])
+    node.call("Lease/LeaseGrant", ID=1, TTL=3600)
+    node.call("KV/Txn", message=puts(node, [(b"leased/%d" % i, b"v") for i in range(100)], lease=1))
+    node.put("single", "v")
+    count = 0
+    try:
+        while count < quota // 50:
+            node.call("KV/Txn", message=puts(node, [(b"k/%07d" % i, b"v" * 200) for i in range(count, count + 500)]), seconds=60)
+            count += 500
+            # The quota sees only what is committed. Without waiting, the store could grow far beyond it.
+            until("the store has the batch", lambda: count * 230 < quota * 0.6 or node.status().dbSizeInUse >= count * 240)
+        raise Failure("%s never runs out of space" % kind)
+    except grpc.RpcError as error:
+        expect(words(error) == NO_SPACE, words(error))
+    alarms = until("the alarm is raised", lambda: node.call("Maintenance/Alarm").alarms)
+    full = node.status().dbSize
+    expect(node.call("KV/DeleteRange", key=b"single").deleted == 1, "a full store deletes")
+    node.call("Lease/LeaseRevoke", ID=1)
+    keys = [b"k/%07d" % i for i in stage.random.sample(range(count), count // 2)]
+    if kind == "covey":
+        for first in range(0, len(keys), 1000):
+            node.call("KV/Txn", message=deletes(node, keys[first:first + 1000]), seconds=60)
+    else:
+        # etcd 3.5.1 refuses every transaction when it is over its quota; later releases accept those without puts.
+        delete = node.open().unary_unary("/etcdserverpb.KV/DeleteRange")
+        for first in range(0, len(keys), 200):
+            for call in [delete.future(node.type("KV/DeleteRange")(key=key).SerializeToString()) for key in keys[first:first + 200]]:
+                call.result()
+    # Covey's defragmentation waits for the compaction by itself.
+    node.call("KV/Compact", revision=revision(node), physical=kind != "covey", seconds=120)
+    defragment(node)
+    size = node.status().dbSize
+    for alarm in alarms:
+        node.call("Maintenance/Alarm", action=2, memberID=alarm.memberID, alarm=alarm.alarm)
+    node.put("again", "v")
+    expect(not node.call("Maintenance/Alarm").alarms, "the alarm stays off")
+    node.stop()
+    return node, full, size, count - len(keys)
+
+
+def way_out_of_nospace(stage):
+    quota = (stage.programs.quota or 2) << 20
+    node, full, online, keys = recover_from_nospace(stage, "covey", quota)
+    util(stage, "defrag", "--data-dir", node.data)
+    offline = os.path.getsize(os.path.join(node.data, "member", "store", "data.mdb"))
+    expect(online <= offline * 1.1, "online %d bytes, offline %d" % (online, offline))
+    _, _, reference, reference_keys = recover_from_nospace(stage, "etcd35", quota)
+    expect(online / keys <= reference / reference_keys * 1.1, "%d bytes for %d keys, etcd %d for %d" % (online, keys, reference, reference_keys))
+    return "full %d, online %d, offline %d for %d keys; etcd %d for %d keys" % (full, online, offline, keys, reference, reference_keys)
+
+
+def damaged_snapshot_is_not_restored(stage):
+    node = single(stage)
+    at = node.put("a", "1").header.revision
+    path = save_snapshot(node, os.path.join(node.directory, "snapshot.db"))
+    with open(path, "rb") as file:
+        image = file.read()[:-32]
+    key = struct.pack(">q", at) + b"_"
+    expect(image.count(key + bytes(8)) == 1, "the snapshot has the revision")
+    image = image.replace(key + bytes(8), key + struct.pack(">q", 1 << 32))
+    with open(path, "wb") as file:
+        file.write(image + hashlib.sha256(image).digest())
+    target = os.path.join(node.directory, "restored")
+    expect("not a revision" in util(stage, "snapshot", "restore", path, "--data-dir", target, status=1), "restore names the record")
+    expect(not os.path.exists(target), "no directory is left")
+
+
+@contextlib.contextmanager
+def mounted(node, *options):
+    """Puts the member's data on a file system of its own."""
+    os.makedirs(node.data, mode=0o700)
+    done = subprocess.run(["mount", *options, "none", node.data], capture_output=True, text=True)
+    expect(done.returncode == 0, "mounting takes root: " + done.stderr)
+    try:
+        yield
+    finally:
+        node.kill()
+        subprocess.run(["umount", node.data], check=True)
+
+
+def fill_disk(directory, leaving):
+    status = os.statvfs(directory)
+    path = os.path.join(directory, "filler")
+    with open(path, "wb") as file:
+        os.posix_fallocate(file.fileno(), 0, status.f_bavail * status.f_frsize - leaving)
+    return path
+
+
+def unrelated_start_error(node):
+    """A start that fails for another reason than space must not blame the disk."""
+    lock = os.path.join(node.data, "member", "store", "lock.mdb")
+    os.remove(lock)
+    os.mkdir(lock)
+    node.start()
+    expect(node.ended() > 0, "the start fails")
+    log = node.log().rsplit("----", 1)[1]
+    expect("s a directory" in log and "is full" not in log, "the error is the real one: " + log[-600:])
+
+
+def defragmentation_on_a_full_disk(stage):
+    node = single(stage, start=False)
+    with mounted(node, "-t", "tmpfs", "-o", "size=200m,mode=700"):
+        run(node)
+        for group in range(6):
+            node.call("KV/Txn", message=puts(node, [(b"%d/%d" % (group, i), b"v" * 1000) for i in range(1000)]))
+        expected = state(node)
+        defragment(node)
+        node.stop()
+        run(node)
+        filler = fill_disk(node.data, leaving=3 << 20)
+        try:
+            defragment(node)
+            raise Failure("defragmentation succeeds without space")
+        except grpc.RpcError as error:
+            expect("free disk space" in error.details(), words(error))
+        expect(state(node) == expected, "the data is unchanged")
+        node.put("still", "serving")
+        os.remove(filler)
+        defragment(node)
+        node.stop()
+        run(node, failpoints="store.defrag.copy=error:ENOSPC@2")
+        try:
+            defragment(node)
+            raise Failure("defragmentation succeeds although a write failed")
+        except grpc.RpcError as error:
+            expect("No space left" in error.details(), words(error))
+        expect(sorted(os.listdir(os.path.join(node.data, "member", "store"))) == ["data.mdb", "lock.mdb"], "the copy is removed")
+        node.put("still", "serving")
+        node.stop()
+        fill_disk(node.data, leaving=1 << 20)
+        unrelated_start_error(node)
+
+
+def file_system_without_fallocate(stage):
+    """ramfs has no fallocate, and reports a size of zero."""
+    node = single(stage, start=False)
+    with mounted(node, "-t", "ramfs", "-o", "mode=700"):
+        run(node).put("a", "1")
+        with open("/proc/%d/io" % node.process.pid) as file:
+            writes = int(dict(line.split(": ") for line in file)["syscw"])
+        expect(writes < 5000, "%d write calls for a start" % writes)
+        defragment(node)
+        node.stop()
+        unrelated_start_error(node)
+    return "%d write calls" % writes
+
+
+if __name__ == "__main__":
+    scenarios = [
+        large_operations_with_kills, restart_after_compaction, snapshot_install_during_defragmentation, way_out_of_nospace,
+        damaged_snapshot_is_not_restored]
+    if os.geteuid() == 0:
+        scenarios += [defragmentation_on_a_full_disk, file_system_without_fallocate]
+    else:
+        print("skipped without root: defragmentation_on_a_full_disk, file_system_without_fallocate")
+    scenario_main(scenarios, jobs=2)
