@@ -49,6 +49,29 @@ private func socketPair() -> (Int32, Int32) {
         #expect(again)
     }
 
+    @Test func `a hang-up is reported once while a handler neither reads nor writes, and again when it does`() throws {
+        let loop = try EventLoop()
+        let (own, peer) = socketPair()
+        defer { close(own) }
+        var wakeups = 0
+        let registration = try loop.register(own, readable: false, Watching { _, _ in wakeups += 1 })
+        shutdown(peer, Int32(SHUT_RDWR))
+        close(peer)
+        func run(iterations: Int) {
+            for _ in 0..<iterations {
+                loop.turnAgain()
+                loop.afterTurn { loop.stop() }
+                loop.run()
+            }
+        }
+        run(iterations: 100)
+        #expect(wakeups == 1)
+        loop.change(registration, readable: true, writable: false)
+        run(iterations: 10)
+        #expect(wakeups == 11)
+        loop.deregister(registration)
+    }
+
     @Test func `a timer may cancel and add timers`() throws {
         let loop = try EventLoop()
         var log: [String] = []

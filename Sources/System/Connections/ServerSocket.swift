@@ -60,6 +60,8 @@ final class ServerSocket: EventHandler {
     func ready(readable: Bool, writable: Bool) {
         // Nobody asked for input, so this is the end of the connection. It would be reported until the handshake's turn comes.
         if isShakingHands && readable { return tell(.gone) }
+        // No read will report the hang-up, and no response can reach the peer: release the connection now.
+        if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return tell(.gone) }
         if writable { owner?.roomAvailable() }
         guard readable else { return }
         var turns = 0

@@ -10,6 +10,7 @@ import CLinux
 import Glibc
 
 /// Is called by a loop when its descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them.
+/// While a handler asks for neither reading nor writing, it is told of a hang-up once, and again when it asks for either.
 package protocol EventHandler: AnyObject {
     func ready(readable: Bool, writable: Bool)
 }
@@ -136,7 +137,10 @@ package final class EventLoop {
     }
 
     private func interest(_ readable: Bool, _ writable: Bool) -> UInt32 {
-        (readable ? EPOLLIN.rawValue | EPOLLRDHUP.rawValue : 0) | (writable ? EPOLLOUT.rawValue : 0)
+        // The kernel reports EPOLLHUP and EPOLLERR even when no events are requested. A handler that neither reads nor writes cannot
+        // consume them, so level-triggered reports would make the loop spin.
+        guard readable || writable else { return EPOLLONESHOT.rawValue }
+        return (readable ? EPOLLIN.rawValue | EPOLLRDHUP.rawValue : 0) | (writable ? EPOLLOUT.rawValue : 0)
     }
 
     // MARK: Time

@@ -61,6 +61,12 @@ package enum Socket {
         return result == 0 ? value : errno
     }
 
+    /// Whether the connection was reset or is closed in both directions, so that nothing can be sent any more.
+    package static func hasHungUp(_ descriptor: Int32) -> Bool {
+        var entry = pollfd(fd: descriptor, events: 0, revents: 0)
+        return unsafe poll(&entry, 1, 0) > 0
+    }
+
     /// Switches off delays, and lets the kernel notice dead peers within about a minute.
     package static func prepare(_ descriptor: Int32) {
         set(descriptor, Int32(IPPROTO_TCP), TCP_NODELAY, 1)
