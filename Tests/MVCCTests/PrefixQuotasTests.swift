@@ -1,6 +1,7 @@
 // What is counted below a prefix is what is there, whatever happened; and what a request would add is what it adds.
 
 import Foundations
+import TestSupport
 import Testing
 import Wire
 
@@ -54,6 +55,64 @@ import Wire
         #expect(afterStart.quotas == quotas.quotas)
     }
 
+    /// Random operations on a few keys, so that deletions repeat and overlap with each other and with puts.
+    private func operations(depth: Int, _ random: inout SeededRandom) -> [RequestOp] {
+        (0..<Int.random(in: 0...4, using: &random)).map { _ in
+            let key = Self.modelKeys.randomElement(using: &random)!
+            switch Int.random(in: 0..<(depth < 4 ? 8 : 6), using: &random) {
+            case 0...2: return TxnTests.put(key, String(repeating: "v", count: Int.random(in: 0..<900, using: &random)))
+            case 3: return TxnTests.delete(key)
+            case 4: return TxnTests.delete(key, bytes(Self.modelKeys.randomElement(using: &random)!))
+            case 5: return TxnTests.delete(key, [0])
+            default: return RequestOp(request: .requestTxn(transaction(depth: depth + 1, &random)))
+            }
+        }
+    }
+
+    private func transaction(depth: Int, _ random: inout SeededRandom) -> TxnRequest {
+        let isAbsent = TxnTests.compare(Self.modelKeys.randomElement(using: &random)!, "", .create, .equal, .createRevision(0))
+        return TxnRequest(compare: [isAbsent], success: operations(depth: depth, &random), failure: operations(depth: depth, &random))
+    }
+
+    /// They sort after the rules, which open-ended deletions would otherwise remove.
+    private static let modelKeys = ["t/a/1", "t/a/2", "t/a/3", "t/a/x/1", "t/a/x/2", "t/b/1", "t/b/2", "u"]
+
+    /// The model is the sum of the encoded pairs that a reader gets.
+    @Test func `under random transactions the counters match the model and no request adds more than it was charged`() throws {
+        let seed = try #require(UInt64(RealTools.seed))
+        var random = SeededRandom(seed: seed)
+        let kv = try KeyValueStore(InMemoryStore())
+        let quotas = PrefixQuotas()
+        for (prefix, limit) in [("t/", "2500"), ("t/a/", "1800"), ("t/a/x/", "1000")] { set(kv, quotas, prefix, limit) }
+        func model() -> [Int] {
+            quotas.quotas.map { quota in
+                Self.modelKeys.map(bytes).filter { $0.starts(with: quota.prefix) }
+                    .reduce(0) { sum, key in sum + (kv.keyValue(key.rawSpan, at: kv.currentRevision)?.count ?? 0) }
+            }
+        }
+        var (applied, refused) = (0, 0)
+        for round in 0..<3_000 {
+            let request = transaction(depth: 0, &random).encoded()
+            guard (try? TxnRules.check(request.rawSpan, operationsMax: 128)) != nil else { continue }
+            let growth = quotas.growth(ofTxn: request.rawSpan, kv)
+            guard quotas.refusal(growth) == nil else {
+                refused += 1
+                continue
+            }
+            let before = model()
+            var response: Bytes = []
+            if try kv.txn(request.rawSpan, leaseExists: { _ in true }, into: &response).changed { quotas.update(kv) }
+            applied += 1
+            try #require(quotas.quotas.map(\.used) == model(), "seed \(seed) round \(round)")
+            for (quota, before) in zip(quotas.quotas, before) {
+                let charged = growth.byPrefix.first { $0.prefix == quota.prefix }?.bytes ?? 0
+                try #require(quota.used - before <= charged && quota.used <= quota.limit, "seed \(seed) round \(round)")
+            }
+        }
+        #expect(quotas.quotas.count == 3)
+        #expect(applied > 300 && refused > 30, "seed \(seed): \(applied) applied, \(refused) refused")
+    }
+
     @Test func `a put is refused by what it adds, and a smaller one never is`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         let quotas = PrefixQuotas()
@@ -81,7 +140,7 @@ import Wire
         #expect(quotas.isEmpty && quotas.ignored == [bytes("/a/")])
     }
 
-    @Test func `a transaction counts as a whole`() throws {
+    @Test func `a transaction counts by its larger branch, and deletions earn no credit`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         let quotas = PrefixQuotas()
         set(kv, quotas, "/a/", "1000")
@@ -95,8 +154,9 @@ import Wire
         func isRefused(_ txn: TxnRequest) -> Bool { quotas.refusal(quotas.growth(ofTxn: txn.encoded().rawSpan, kv)) != nil }
         #expect(isRefused(TxnRequest(success: [put("/a/2")])))
         #expect(isRefused(TxnRequest(success: [delete("/a/1")], failure: [put("/a/2")])), "either branch may run")
-        #expect(!isRefused(TxnRequest(success: [delete("/a/1"), put("/a/2")])))
-        #expect(!isRefused(TxnRequest(success: [put("/a/2"), delete("/a/", "/a/2")])))
+        #expect(isRefused(TxnRequest(success: [delete("/a/1"), put("/a/2")])), "concurrent requests could name the same deletion")
+        #expect(isRefused(TxnRequest(success: [put("/a/2"), delete("/a/", "/a/2")])))
+        #expect(!isRefused(TxnRequest(success: [put("/a/1")], failure: [put("/a/1")])), "only one branch runs")
         #expect(isRefused(TxnRequest(success: [RequestOp(request: .requestTxn(TxnRequest(success: [put("/a/2")])))])))
         #expect(!isRefused(TxnRequest(success: [delete("/a/1")], failure: [put("/b/2")])))
     }

@@ -188,6 +188,9 @@ enum CtlCommandTree {
         description: """
             Limits how much room the keys below a prefix take, in their present versions. What would exceed a quota is refused;
             deleting is always allowed. Members of Covey enforce quotas, those of etcd do not.
+
+            A quota does not isolate tenants. Old revisions are not counted, so a client that keeps overwriting its keys can still
+            fill the store for everybody. Use automatic compaction and per-client rate limits, or separate clusters.
             """,
         commands: [
             Command(

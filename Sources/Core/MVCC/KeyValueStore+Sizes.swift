@@ -30,18 +30,6 @@ extension KeyValueStore {
         }
     }
 
-    /// Keys of a range as in requests, with what each takes.
-    func forEachStored(_ key: RawSpan, _ end: RawSpan, countMax: Int, _ body: (RawSpan, Int) -> Void) {
-        if end.byteCount == 0 { return body(key, bytesStored(key, at: newest)) }
-        let index = index
-        var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
-        for _ in 0..<countMax {
-            let ref = index.nextAlive(&scan)
-            if ref == 0 { return }
-            body(index.key(ref), bytesStored(index.entries.latest(ref)))
-        }
-    }
-
     /// Keys and values below a prefix; for a few.
     func forEachPair(below prefix: Bytes, _ body: (_ key: RawSpan, _ value: RawSpan) -> Void) {
         let index = index

@@ -2,7 +2,7 @@
 //
 // The rules are ordinary keys, `covey.io/quotas/PREFIX` with the limit as value, so they are replicated, backed up and restored
 // with the data, by members of etcd as well. They are judged before a request is proposed, never when an entry is applied: there every
-// member has to do the same, and those of etcd know no quotas (ADR 20).
+// member has to do the same, and those of etcd know no quotas (ADR 20). History is not counted, so quotas do not isolate tenants.
 //
 //     quotas.update(after changes)  ->  what each prefix takes now
 //     quotas.refusal(growth)        ->  the first quota that a request would exceed
@@ -84,14 +84,15 @@ package final class PrefixQuotas {
             for place in quotas.indices { quotas[place].used = kv.bytesStored(below: quotas[place].prefix) }
             return
         }
+        // A transaction can both put and delete a key. The second change then replaces the first, not the previous revision.
+        var sizes: [Bytes: Int] = [:]
         for change in kv.changes {
             kv.withChange(change) { key, stored in
-                var growth: Int?
-                for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) {
-                    let bytes = growth ?? (change.isDelete ? 0 : stored.byteCount) - kv.bytesStored(key, at: change.revision.main - 1)
-                    growth = bytes
-                    quotas[place].used += bytes
-                }
+                guard quotas.contains(where: { Self.isBelow(key, $0.prefix) }) else { return }
+                let size = change.isDelete ? 0 : stored.byteCount
+                let earlier = kv.changes.count > 1 ? sizes.updateValue(size, forKey: Bytes(key)) : nil
+                let growth = size - (earlier ?? kv.bytesStored(key, at: change.revision.main - 1))
+                for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
             }
             kv.breather.step()
         }
@@ -135,8 +136,10 @@ package final class PrefixQuotas {
         return growth(sums)
     }
 
-    /// As a whole: what is deleted makes room for what is put. Which branch runs is known only later, so for each prefix the one counts
-    /// that takes more.
+    /// An upper bound for a transaction that `TxnRules.check` has accepted. For each prefix the branch that adds more counts.
+    ///
+    /// Deletions and shrinking puts earn no credit. Space is free only once they are applied: before that, any number of operations
+    /// and concurrent requests could claim the same bytes.
     package func growth(ofTxn request: RawSpan, _ kv: KeyValueStore) -> Growth {
         var sums = [Int](repeating: 0, count: quotas.count)
         add(request, kv, &sums)
@@ -152,7 +155,7 @@ package final class PrefixQuotas {
         if Self.isRule(request.key) || request.ignoreValue { return }
         var growth: Int?
         for place in quotas.indices where Self.isBelow(request.key, quotas[place].prefix) {
-            let bytes = growth ?? Self.bytesStored(request) - kv.bytesStored(request.key, at: kv.newest)
+            let bytes = growth ?? max(0, Self.bytesStored(request) - kv.bytesStored(request.key, at: kv.newest))
             growth = bytes
             sums[place] += bytes
         }
@@ -166,7 +169,7 @@ package final class PrefixQuotas {
 
     /// The checks of the request have read it, and bounded how deep it goes.
     private func add(_ txn: RawSpan, _ kv: KeyValueStore, _ sums: inout [Int]) {
-        guard let request = try? TxnRequestView(decoding: txn) else { return }
+        let request = TxnDecoding.txn(txn)
         var branches = [sums, sums]
         add(request.success, kv, &branches[0])
         add(request.failure, kv, &branches[1])
@@ -176,22 +179,12 @@ package final class PrefixQuotas {
     private func add(_ operations: borrowing RepeatedPayloads, _ kv: KeyValueStore, _ sums: inout [Int]) {
         var all = operations.makeIterator()
         while let bytes = all.next() {
-            guard let operation = try? RequestOpView(decoding: bytes) else { return }
+            let operation = TxnDecoding.operation(bytes)
             switch operation.requestField {
-            case 2: if let put = try? PutRequestView(decoding: operation.requestPut) { add(put, kv, &sums) }
-            case 3: if let delete = try? DeleteRangeRequestView(decoding: operation.requestDeleteRange) { subtract(delete, kv, &sums) }
+            case 2: add(TxnDecoding.put(operation.requestPut), kv, &sums)
             case 4: add(operation.requestTxn, kv, &sums)
             default: break
             }
-        }
-    }
-
-    /// Of a range only the first keys count: a request must not cost more by being judged than by being done.
-    private static let deletedMax = 1_000
-
-    private func subtract(_ request: borrowing DeleteRangeRequestView, _ kv: KeyValueStore, _ sums: inout [Int]) {
-        kv.forEachStored(request.key, request.rangeEnd, countMax: Self.deletedMax) { key, bytes in
-            for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { sums[place] -= bytes }
         }
     }
 
