@@ -147,8 +147,8 @@ import Wire
     }
 
     /// The keys of a transaction as its line has them.
-    private func text(_ message: RawSpan) -> String {
-        var keys = AccessedKeys(AccessLog.Wanted())
+    private func text(_ message: RawSpan, _ wanted: AccessLog.Wanted = AccessLog.Wanted()) -> String {
+        var keys = AccessedKeys(wanted)
         keys.txn(message)
         var record = AccessRecord(.txn)
         var (page, lines, text) = (AccessPage(), AccessLines(), Bytes())
@@ -156,6 +156,35 @@ import Wire
         precondition(page.append(record, keys: keys.list), "it has room")
         lines.append(page, to: &text)
         return String(String(decoding: text, as: UTF8.self).split(separator: "\"keys\":[")[1].prefix { $0 != "]" })
+    }
+
+    @Test(arguments: [1, 4, 5, WireReader.nestedTxnMax])
+    func `operations and compares are logged at every depth that the server accepts`(depth: Int) {
+        var txn = TxnRequest(compare: [Compare(key: Bytes("/guard".utf8))], failure: [RequestOp(request: .requestPut(put("/deep")))])
+        for _ in 1..<depth { txn = TxnRequest(success: [RequestOp(request: .requestTxn(txn))]) }
+        #expect(text(txn.encoded().rawSpan, AccessLog.Wanted(reads: true)) == #"{"put":"/deep"},{"compare":"/guard"}"#)
+        #expect(text(txn.encoded().rawSpan) == #"{"put":"/deep"}"#)
+    }
+
+    @Test func `neither padding nor a repeated field hides a key`() throws {
+        let hidden = RequestOp(request: .requestPut(put("/hidden")))
+        let padding = Array(repeating: RequestOp(request: .requestRange(range("/x"))), count: 2_000)
+        #expect(text(TxnRequest(success: padding + [hidden]).encoded().rawSpan) == #"{"put":"/hidden"}"#)
+
+        // The nested transaction occurs twice in one operation. Decoding merges the two.
+        let operation = [TxnRequest(success: [hidden]), TxnRequest()].flatMap { RequestOp(request: .requestTxn($0)).encoded() }
+        let message: Bytes = [0x12, UInt8(operation.count)] + operation
+        #expect(try TxnRequest(decoding: message.rawSpan).success == [RequestOp(request: .requestTxn(TxnRequest(success: [hidden])))])
+        #expect(text(message.rawSpan) == #"{"put":"/hidden"}"#)
+    }
+
+    @Test func `only other records refill the budget for refusals`() {
+        var budget = RefusalBudget(fileMegabytes: 1)
+        func admitted() -> Int { (0..<10_000).count { _ in budget.admitRefusal(textBytes: 0) } }
+        #expect(admitted() == 204)
+        #expect(admitted() == 0)
+        for _ in 0..<520 { budget.noteRecord(keyBytes: 0) }
+        #expect(admitted() == 10)
     }
 
     /// Nobody has checked these when they are read.
@@ -168,8 +197,7 @@ import Wire
         let many = TxnRequest(success: (0..<3_000).map { _ in RequestOp(request: .requestPut(put(long))) }).encoded()
         let told = text(many.rawSpan)
         let shown = told.split(separator: #"{"put""#).count
-        // Nobody looks at what comes after so many operations.
-        #expect(told.utf8.count <= AccessLines.keysBytesMax && shown > 1 && told.hasSuffix("{\"more\":\(1_025 - shown)}"), "\(shown) shown")
+        #expect(told.utf8.count <= AccessLines.keysBytesMax && shown > 1 && told.hasSuffix("{\"more\":\(3_000 - shown)}"), "\(shown) shown")
         #expect(text(many.rawSpan.extracting(first: 20_000)) == "", "what does not decode names no key")
     }
 }

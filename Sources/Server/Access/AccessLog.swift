@@ -55,6 +55,10 @@ package final class AccessLog {
     private let loop: EventLoop
     private let writer: AccessWriter
     private var notes: AccessNotes
+    private var refusalBudget: RefusalBudget
+    /// Refused calls that were only counted, since the start, and how many of them the log has reported.
+    package private(set) var omittedRefusals = 0
+    private var reportedRefusals = 0
     private var isFlushScheduled = false
     /// The clocks, as of the turn in which something was answered last.
     private var turn: UInt64 = 0
@@ -64,6 +68,7 @@ package final class AccessLog {
     package init(_ settings: Settings, _ loop: EventLoop) throws(SystemError) {
         wanted = settings.wanted
         notes = AccessNotes(wanted)
+        refusalBudget = RefusalBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
         self.loop = loop
         writer = try AccessWriter(to: settings.output, settings.rotation)
     }
@@ -105,6 +110,14 @@ package final class AccessLog {
         // A token that means nothing names nobody; that it was refused is in the outcome.
         let user = notes.claim(note).flatMap { api.state.auth.isEnabled ? try? api.identify($0).user : nil } ?? []
         let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
+        if let failure, isRefusal(failure, of: notes.claim(note), api) {
+            guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
+                omittedRefusals += 1
+                return
+            }
+        } else {
+            refusalBudget.noteRecord(keyBytes: notes.keyBytes(note))
+        }
         let revision = failure == nil ? api.state.kv.currentRevision : 0
         func write() -> Bool {
             notes.write(
@@ -114,6 +127,14 @@ package final class AccessLog {
         if write() { return }
         handOver()
         guard write() else { unreachable("a call longer than a page") }
+    }
+
+    /// Whether a failed call certainly had no effect. After a timeout a user's write may have been applied, so it is always recorded.
+    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ api: ClientAPI) -> Bool {
+        guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
+        if failure == EtcdError.tooManyRequests { return true }
+        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.identify(caller ?? .plain)) } catch { return true }
+        return false
     }
 
     /// Keys that go with their lease: which they are is known when they are gone.
@@ -138,7 +159,14 @@ package final class AccessLog {
         if writer.isIdle { handOver() } else { scheduleFlush() }
     }
 
-    private func handOver() { if !notes.page.isEmpty { writer.write(notes.takePage()) } }
+    /// The number of omitted refusals travels with other records, so that refusals alone add no lines.
+    private func handOver() {
+        guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
+        var page = notes.takePage()
+        page.note(omittedRefusals: omittedRefusals - reportedRefusals, at: wall)
+        reportedRefusals = omittedRefusals
+        writer.write(page)
+    }
 
     /// Nothing is added any more.
     package func finish() {

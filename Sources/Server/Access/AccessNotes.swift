@@ -57,6 +57,7 @@ struct AccessNotes {
     mutating func introduce(_ call: Call, _ peer: PeerIdentity?) { callers.add(call, peer) }
 
     func hasKeys(_ note: AccessNote) -> Bool { entries[Int(note.place)].keys.count > 0 }
+    func keyBytes(_ note: AccessNote) -> Int { entries[Int(note.place)].keys.list.bytes.count }
     func claim(_ note: AccessNote) -> Caller? { entries[Int(note.place)].claim }
     mutating func add(_ note: AccessNote, _ verb: AccessKeys.Verb, _ key: RawSpan) {
         entries[Int(note.place)].keys.add(verb, key, key.extracting(first: 0))

@@ -1,19 +1,15 @@
 // Which keys a request is about, as far as the access log is to tell it. Requests are read here before anybody has checked them, so
-// depth and number are bounded; what a bound cuts off is counted.
+// the depth is bounded, by the limit beyond which the server refuses a transaction.
 
 import Foundations
 import Telemetry
 import Wire
 
 struct AccessedKeys {
-    private static let depthMax = 4
-    private static let operationsMax = 1_024
-
     let wanted: AccessLog.Wanted
     private(set) var list = AccessKeys()
     /// How many are wanted, shown or not.
     private(set) var count = 0
-    private var seen = 0
 
     init(_ wanted: AccessLog.Wanted) { self.wanted = wanted }
 
@@ -21,7 +17,6 @@ struct AccessedKeys {
     mutating func removeAll() {
         list.removeAll()
         count = 0
-        seen = 0
     }
 
     /// `end`: empty for a single key, as in requests.
@@ -54,38 +49,55 @@ struct AccessedKeys {
         add(.delete, request.key, request.rangeEnd)
     }
 
-    /// Of both branches: which one is taken is known only when it is applied.
-    mutating func txn(_ message: RawSpan, depth: Int = 0) {
-        guard let request = try? TxnRequestView(decoding: message) else { return }
-        guard depth < Self.depthMax else {
-            leaveOut(request.success.count + request.failure.count)
-            return
+    /// Of both branches: which one is taken is known only when it is applied. Compares come last, so that they do not displace
+    /// operations when a line is full.
+    mutating func txn(_ message: RawSpan) {
+        if !walk(message, .operations, depth: 1), let normalized = try? TxnRequest(decoding: message).encoded() {
+            // The server executes such a request as it is after decoding, which merges repeated fields. A view sees only the last.
+            removeAll()
+            walk(normalized.rawSpan, .operations, depth: 1)
+            if wanted.reads { walk(normalized.rawSpan, .compares, depth: 1) }
+        } else if wanted.reads {
+            walk(message, .compares, depth: 1)
         }
-        operations(request.success, depth)
-        operations(request.failure, depth)
     }
 
-    private mutating func leaveOut(_ operations: Int) {
-        list.leftOut += operations
-        count += operations
+    private enum Pass { case operations, compares }
+
+    /// Returns false when an operation contains more than a single request.
+    @discardableResult
+    private mutating func walk(_ txn: RawSpan, _ pass: Pass, depth: Int) -> Bool {
+        guard let request = try? TxnRequestView(decoding: txn) else { return true }
+        guard depth <= WireReader.nestedTxnMax else {
+            let omitted = pass == .operations ? request.success.count + request.failure.count : request.compare.count
+            list.leftOut += omitted
+            count += omitted
+            return true
+        }
+        if pass == .compares {
+            var compares = request.compare.makeIterator()
+            while let bytes = compares.next() {
+                if let compare = try? CompareView(decoding: bytes) { add(.compare, compare.key, compare.rangeEnd) }
+            }
+        }
+        let isSuccessExact = walk(request.success, pass, depth: depth)
+        return walk(request.failure, pass, depth: depth) && isSuccessExact
     }
 
-    private mutating func operations(_ operations: borrowing RepeatedPayloads, _ depth: Int) {
+    private mutating func walk(_ operations: borrowing RepeatedPayloads, _ pass: Pass, depth: Int) -> Bool {
+        var isExact = true
         var all = operations.makeIterator()
         while let bytes = all.next() {
-            seen += 1
-            guard seen <= Self.operationsMax else {
-                leaveOut(1)
-                return
-            }
-            guard let operation = try? RequestOpView(decoding: bytes) else { return }
-            switch operation.requestField {
-            case 1: range(operation.requestRange)
-            case 2: put(operation.requestPut)
-            case 3: deleteRange(operation.requestDeleteRange)
-            case 4: txn(operation.requestTxn, depth: depth + 1)
+            guard let operation = try? RequestOpView(decoding: bytes) else { break }
+            if operation.encodedSize != bytes.byteCount { isExact = false }
+            switch (operation.requestField, pass) {
+            case (1, .operations): range(operation.requestRange)
+            case (2, .operations): put(operation.requestPut)
+            case (3, .operations): deleteRange(operation.requestDeleteRange)
+            case (4, _): if !walk(operation.requestTxn, pass, depth: depth + 1) { isExact = false }
             default: break
             }
         }
+        return isExact
     }
 }

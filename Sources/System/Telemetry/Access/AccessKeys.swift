@@ -7,13 +7,14 @@ import Foundations
 
 package struct AccessKeys: Sendable {
     package enum Verb: UInt8 {
-        case get, put, delete
-        package var isRead: Bool { self == .get }
+        case get, put, delete, compare
+        package var isRead: Bool { self == .get || self == .compare }
         var name: StaticString {
             switch self {
             case .get: "get"
             case .put: "put"
             case .delete: "delete"
+            case .compare: "compare"
             }
         }
     }

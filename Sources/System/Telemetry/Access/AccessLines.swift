@@ -65,12 +65,12 @@ package struct AccessLines {
         return text
     }
 
-    /// What could not be written is told by the next line that can.
-    package mutating func append(lost count: Int, at time: UInt64, to text: inout Bytes) {
+    /// A line with the number of calls that have no line of their own. `counter` names the reason.
+    package mutating func append(counter: String, _ count: Int, at time: UInt64, to text: inout Bytes) {
         note(time)
         text += "{\"ts\":\"".utf8
         text += timeText
-        text += "\",\"lost\":\(count)}\n".utf8
+        text += "\",\"\(counter)\":\(count)}\n".utf8
     }
 
     /// As it stands in each line of a successful call: who looks for a revision looks for this text.

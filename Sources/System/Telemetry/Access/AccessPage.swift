@@ -54,7 +54,15 @@ package struct AccessPage: Sendable {
     /// Names and addresses, as lines have them. Each stands here once, however much it asks for.
     private var callers: [Bytes] = []
 
+    /// Refused calls since the previous page that were only counted.
+    private(set) var omittedRefusals = 0
+
     package init() {}
+
+    package mutating func note(omittedRefusals count: Int, at time: UInt64) {
+        omittedRefusals = count
+        if isEmpty { self.time = time }
+    }
 
     package var isEmpty: Bool { count == 0 }
 

@@ -74,7 +74,8 @@ package final class AccessWriter: Sendable {
         defer { waitingBytes.subtract(page.weight, ordering: .relaxed) }
         let lostNow = lostCount
         pen.text.removeAll(keepingCapacity: true)
-        if lostNow > pen.toldCount { pen.lines.append(lost: lostNow - pen.toldCount, at: page.time, to: &pen.text) }
+        if lostNow > pen.toldCount { pen.lines.append(counter: "lost", lostNow - pen.toldCount, at: page.time, to: &pen.text) }
+        if page.omittedRefusals > 0 { pen.lines.append(counter: "omittedRefusals", page.omittedRefusals, at: page.time, to: &pen.text) }
         switch output {
         case .file(let file):
             if pen.isTorn { pen.text.insert(0x0a, at: 0) }
@@ -82,7 +83,7 @@ package final class AccessWriter: Sendable {
             pen.isTorn = !file.write(lines: pen.text, at: page.time)
             if pen.isTorn { return lose(page.count) }
         case .journal(let journal):
-            if !pen.text.isEmpty { journal.write(Self.journalRecord(pen.text, page.time)) }
+            for line in pen.text.split(separator: 0x0a) { journal.write(Self.journalRecord(Bytes(line) + [0x0a], page.time)) }
             page.forEach { record, keys, caller, user, failure in
                 pen.text.removeAll(keepingCapacity: true)
                 pen.lines.append(record, keys: keys, caller: caller, user: user, failure: failure, to: &pen.text)
