@@ -84,7 +84,7 @@ final class AgentPage: @unchecked Sendable {
             document.paces = members
             if let point { server.add(point, to: cluster) }
         }
-        document.prefixes = BusyPrefix.busiest(counts)
+        document.setPrefixes(from: counts, isAnonymous: true)
         document.operation = sight.operation
         document.audit = audit
         document.words = words

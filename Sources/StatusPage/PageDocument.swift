@@ -10,6 +10,8 @@ package struct PageDocument: Sendable, Equatable {
     package var paces: [String: MemberPace] = [:]
     /// Where most was written in the last hour, and what grew.
     package var prefixes: [BusyPrefix] = []
+    /// Why `prefixes` is empty.
+    package private(set) var prefixesNotice: String?
     package var operation: AgentPB.Operation?
     /// The newest records of the audit logs, oldest first.
     package var audit: [JSONValue] = []
@@ -30,6 +32,16 @@ package struct PageDocument: Sendable, Equatable {
         self.source = source
     }
 
+    /// A page that needs no credentials shows no key prefixes while authentication is on, even if its server may read them.
+    package mutating func setPrefixes(from counts: [String: MemberCounts], isAnonymous: Bool) {
+        var counts = counts
+        if isAnonymous, counts.values.contains(where: \.isAuthEnabled) {
+            for name in counts.keys { counts[name]?.prefixes = [:] }
+        }
+        prefixes = BusyPrefix.busiest(counts)
+        prefixesNotice = BusyPrefix.notice(counts)
+    }
+
     /// The records in the last lines of an audit log. `covey audit --verify` reports records that do not match their hash.
     package static func records(_ lines: [UInt8]) -> [JSONValue] { lines.split(separator: 0x0a).compactMap { AuditChain.read($0)?.json } }
 
@@ -48,6 +60,7 @@ package struct PageDocument: Sendable, Equatable {
             .init("prefixes", .array(prefixes.prefix(Self.prefixesShown).map(\.json))),
             .init("audit", .array(audit.filter { $0["phase"]?.string != "intent" }.suffix(Self.auditShown).map(Self.record))),
         ]
+        if let prefixesNotice { members.append(.init("prefixesNotice", .string(prefixesNotice))) }
         if let operation { members.append(.init("operation", json(operation))) }
         if let words { members.append(.init("host", words.json)) }
         if let backupAge { members.append(.init("backupAge", .number(backupAge))) }

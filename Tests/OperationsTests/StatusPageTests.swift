@@ -228,6 +228,19 @@ import Testing
             ])
     }
 
+    @Test func `with authentication on, a page without credentials shows no prefixes and says why`() throws {
+        func counts(auth: Int) throws -> [String: MemberCounts] {
+            let lines = "covey_auth_enabled \(auth)\ncovey_prefix_written_bytes{prefix=\"/secret/\"} 65536\n"
+            return ["kv1": try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))]
+        }
+        let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
+        var document = PageDocument(ClusterReport(inventory, nil, [:], certificates: nil), source: "a test")
+        for (auth, isAnonymous, isShown) in [(0, true, true), (1, false, true), (1, true, false)] {
+            document.setPrefixes(from: try counts(auth: auth), isAnonymous: isAnonymous)
+            #expect(document.prefixes.isEmpty != isShown && (document.prefixesNotice == nil) == isShown)
+        }
+    }
+
     @Test func `the last hours are found again, and what is torn is not`() throws {
         let folder = temporaryFolder("pace"), now: Int64 = 1_800_000_000
         defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }

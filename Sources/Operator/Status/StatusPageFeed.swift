@@ -29,6 +29,8 @@ final class StatusPageFeed: @unchecked Sendable {
     private var paces: PaceKeeper
     private var memory = StatusMemory()
     private(set) var address = ""
+    /// Whether the page opens without a link or a certificate.
+    private var isAnonymous = true
 
     /// The result of one look at the cluster.
     private struct Seen: Sendable {
@@ -53,6 +55,7 @@ final class StatusPageFeed: @unchecked Sendable {
 
     /// `place`: empty for the usual port. If that is taken, a free one is used, because two clusters may run on one machine.
     func listen(_ place: String, _ rule: PageGate.Rule) throws(Refusal) {
+        if case .thisMachine = rule { isAnonymous = true } else { isAnonymous = false }
         let places = place.isEmpty ? ["127.0.0.1:\(Self.usualPort)", "127.0.0.1:0"] : [place]
         for place in places {
             do throws(SystemError) {
@@ -101,7 +104,7 @@ final class StatusPageFeed: @unchecked Sendable {
         guard let report = seen.report else { return }
         var document = PageDocument(report, source: source)
         document.paces = members
-        document.prefixes = BusyPrefix.busiest(seen.counts)
+        document.setPrefixes(from: seen.counts, isAnonymous: isAnonymous)
         document.operation = seen.more.operation
         document.audit = seen.more.audit
         page.show([document])

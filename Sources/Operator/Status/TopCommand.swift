@@ -95,6 +95,7 @@ private struct TopCommand {
             let paces = watch.saw(told, at: Clock.monotonic())
             var table = PaceTable(report: report, paces: paces, prefixes: changes?.take(at: Clock.monotonic()), clients: await clients)
             table.busy = BusyPrefix.busiest(told)
+            table.busyNotice = BusyPrefix.notice(told)
             if asJSON {
                 Output.document(table.json)
             } else {

@@ -28,8 +28,8 @@ package final class HTTPService {
     private let settings: Settings
     /// Pages for operators. Their answers allow no other origin, so scripts of web pages cannot read them.
     package var operators: OperatorPages?
-    /// Makes the text of /metrics.
-    package var metrics: (_ done: @escaping (String) -> Void) -> Void = { $0("") }
+    /// Makes the text of /metrics. `showsKeys`: including the families that name key prefixes.
+    package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
     /// Called with the result of each check: the page, the check, and whether it passed.
     package var checked: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
     package private(set) var healthSuccesses: UInt64 = 0
@@ -66,25 +66,27 @@ package final class HTTPService {
             if Gateway.isGatewayPath(path) { return gateway.serve(request, call, peer, common) }
             if path == "/v3" { return respond(call, .moved(to: "/v3/", request.method), common) }
         }
-        observability(request, path) { [unowned self] response in respond(call, response ?? .notFound, common) }
+        observability(request, path, peer) { [unowned self] response in respond(call, response ?? .notFound, common) }
     }
 
     /// Serves the metrics listeners, which only offer health and metrics.
-    package func serveObservability(_ request: HTTPRequest, _ call: Call, on server: GRPCServer) {
-        observability(request, request.path) { response in
+    package func serveObservability(_ request: HTTPRequest, _ call: Call, from peer: PeerIdentity, on server: GRPCServer) {
+        observability(request, request.path, peer) { response in
             let response = response ?? .notFound
             server.respond(call, status: response.status, headers: response.headers, body: Bytes(response.body.utf8))
         }
     }
 
     /// Answers with nil when there is no such page.
-    private func observability(_ request: HTTPRequest, _ path: String, _ done: @escaping (PlainResponse?) -> Void) {
+    private func observability(_ request: HTTPRequest, _ path: String, _ peer: PeerIdentity, _ done: @escaping (PlainResponse?) -> Void) {
         func get(_ body: () -> PlainResponse) -> PlainResponse { request.method == "GET" ? body() : .methodNotAllowed() }
         switch path {
         case "/version": return done(get { .json(api.versions) })
         case "/metrics":
-            return metrics { done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0)) }
-        case "/debug/vars": return done(get { variables() })
+            return metrics(maySeeKeys(request, peer)) {
+                done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0))
+            }
+        case "/debug/vars": return done(get { variables(showsKeys: maySeeKeys(request, peer)) })
         case "/health":
             guard request.method == "GET" else { return done(.methodNotAllowed()) }
             return health(request, done)
@@ -99,6 +101,15 @@ package final class HTTPService {
             }
             done(nil)
         }
+    }
+
+    /// Whether authentication is off, or the caller's token or certificate is that of a user who may read all keys. Certificates of
+    /// hosts do not count, because an agent shows what it learns to everybody on its host.
+    private func maySeeKeys(_ request: HTTPRequest, _ peer: PeerIdentity) -> Bool {
+        var caller = Caller(request)
+        caller.isGateway = false
+        caller.commonName = peer.isHost ? nil : peer.commonName
+        do throws(GRPCStatus) { return api.state.auth.allowsEverything(try api.identify(caller), .read) } catch { return false }
     }
 
     private func health(_ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void) {
@@ -141,10 +152,19 @@ package final class HTTPService {
             linearizableRead: stopped ?? linearizableRead)
     }
 
-    private func variables() -> PlainResponse {
+    /// The command line without the value of the only flag that names keys.
+    private static func redactingKeys(_ arguments: [String]) -> [String] {
+        let flag = "access-log-prefixes"
+        return zip([""] + arguments, arguments).map { previous, argument in
+            if previous.drop(while: { $0 == "-" }) == flag { return "REDACTED" }
+            return argument.drop(while: { $0 == "-" }).hasPrefix(flag + "=") ? "--\(flag)=REDACTED" : argument
+        }
+    }
+
+    private func variables(showsKeys: Bool) -> PlainResponse {
         var writer = JSONWriter()
         writer.beginArray()
-        for argument in settings.arguments { writer.string(argument) }
+        for argument in showsKeys ? settings.arguments : Self.redactingKeys(settings.arguments) { writer.string(argument) }
         writer.endArray()
         let arguments = String(decoding: writer.bytes, as: UTF8.self)
         let id = api.member.identity.member

@@ -26,6 +26,7 @@ final class MetricsFeed {
     var clientCertificates: () -> [String: (recent: Int, open: Int)] = { [:] }
     /// Records of the access log that were not written.
     var lostAccesses: () -> Int = { 0 }
+    var omittedRefusals: () -> Int = { 0 }
     /// Asked of the pages when somebody looks.
     var healthChecks: () -> (successes: UInt64, failures: UInt64) = { (0, 0) }
 
@@ -96,7 +97,7 @@ final class MetricsFeed {
     ]
 
     /// Makes the page in Prometheus' text format. Its thousands of lines, and a look at the process, take milliseconds of another thread.
-    func page(_ done: @escaping (String) -> Void) {
+    func page(showsKeys: Bool, _ done: @escaping (String) -> Void) {
         refresh()
         let metrics = metrics
         metrics.scrapesInFlight.add(1)
@@ -105,7 +106,7 @@ final class MetricsFeed {
                 metrics.scrapesInFlight.add(-1)
                 metrics.scrapes("200").increment()
             }
-            return String(decoding: metrics.registry.exposition(), as: UTF8.self)
+            return String(decoding: metrics.registry.exposition(withoutLabel: showsKeys ? nil : OwnFamilies.keyLabel), as: UTF8.self)
         }
         // Who asks faster than that pays with their own share of the turns, so that nothing piles up.
         guard pagesWaiting < MetricsFeed.pagesWaitingMax else { return done(write()) }
@@ -213,6 +214,8 @@ final class MetricsFeed {
         own.storeCheckedTimestampSeconds.set(Double(member.metrics.storeCheckedAt))
         own.entriesWaitingBytes.set(member.raft.waitingBytes)
         advance(own.accessLogLostTotal, to: UInt64(lostAccesses()))
+        advance(own.accessLogOmittedRefusalsTotal, to: UInt64(omittedRefusals()))
+        own.authEnabled.set(member.state.auth.isEnabled)
         let quotas = Dictionary(member.quotas.quotas.map { (AccessKeyText.text($0.prefix), $0) }) { first, _ in first }
         for family in [own.quotaBytes, own.quotaUsedBytes] { family.remove { quotas[$0[0]] == nil } }
         for (prefix, quota) in quotas {

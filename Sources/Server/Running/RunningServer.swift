@@ -461,9 +461,10 @@ final class RunningServer {
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
         let feed = MetricsFeed(configuration, api, streams: Set(api.streams.keys), logger)
         self.feed = feed
-        http.metrics = { [unowned feed] in feed.page($0) }
+        http.metrics = { [unowned feed] in feed.page(showsKeys: $0, $1) }
         http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
         feed.lostAccesses = { [accessLog] in accessLog?.lostCount ?? 0 }
+        feed.omittedRefusals = { [accessLog] in accessLog?.omittedRefusals ?? 0 }
         feed.clientCertificates = { [operators] in operators.counts }
         feed.healthChecks = { [unowned http] in (http.healthSuccesses, http.healthFailures) }
         let version = ClusterVersionDuty(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval))) {
@@ -543,11 +544,11 @@ final class RunningServer {
         if let metricsServer { return metricsServer }
         let router = GRPCRouter()
         let server = GRPCServer(loop: loop, router: router, limits: GRPCServer.Limits())
-        router.http = { [weak self, unowned server] request, call, _ in
+        router.http = { [weak self, unowned server] request, call, peer in
             guard let http = self?.http else {
                 return server.respond(call, status: 503, headers: [], body: Bytes("not ready\n".utf8))
             }
-            http.serveObservability(request, call, on: server)
+            http.serveObservability(request, call, from: peer, on: server)
         }
         metricsServer = server
         return server

@@ -166,13 +166,13 @@ const operation = ({ operation: one }) => {
 
 // What was written and what grew in the last hour, as the members estimate it.
 const signed = value => value ? (value < 0 ? "−" : "+") + bytes(Math.abs(value)) : "—";
-const growth = ({ prefixes: all }) => all && all.length ? [node("h2", {}, "What grew most in the last hour"),
+const growth = ({ prefixes: all, prefixesNotice: notice }) => all && all.length ? [node("h2", {}, "What grew most in the last hour"),
   node("div", { class: "card wide", tabindex: "0", role: "region", "aria-label": "What grew most in the last hour" },
     node("table", {}, node("thead", {}, node("tr", {}, ["Keys that begin with", "Growth", "Written"].map(title => node("th", { scope: "col" }, title)))),
       node("tbody", {}, all.map(one => node("tr", {}, node("td", { class: "key" }, one.prefix ? node("code", {}, one.prefix) : "anything without a /"),
         node("td", { class: "number" }, signed(one.growthBytes)),
         node("td", { class: "number" }, bytes(one.writtenBytes), node("progress", { value: one.writtenBytes, max: Math.max(...all.map(other => other.writtenBytes)),
-          "aria-hidden": "true" })))))))] : [];
+          "aria-hidden": "true" })))))))] : notice ? [node("p", { class: "quiet" }, notice)] : [];
 
 const audit = ({ audit: records }) => records.length ? [node("h2", {}, "What was done last"), node("div", { class: "card wide log", tabindex: "0", role: "region", "aria-label": "What was done last" },
   node("table", {}, node("thead", {}, node("tr", {}, ["When", "Where", "Who", "What", "Outcome"].map(title => node("th", { scope: "col" }, title)))),

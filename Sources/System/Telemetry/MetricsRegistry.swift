@@ -81,27 +81,31 @@ package final class MetricsRegistry: Sendable {
 
     // MARK: Exposition
 
-    /// Metrics without values are left out.
-    package func exposition() -> Bytes {
+    /// Metrics without values are left out, and so are those that have the label `hidden`.
+    package func exposition(withoutLabel hidden: String? = nil) -> Bytes {
+        func isShown(_ labels: [String]) -> Bool { !labels.contains { $0 == hidden } }
         var out: Bytes = []
         for family in families.withLock({ $0 }) {
             var lines: Bytes = []
             switch family.source {
             case .counter(let labelled):
+                guard isShown(labelled.labels) else { continue }
                 for (child, heads) in labelled.lines({ values, _ in [self.head(family.name, labelled.labels, values)] }) {
                     let value = child.value
                     append(heads[0], value < 1_000_000 ? String(value) : MetricNumber.text(Double(value)), to: &lines)
                 }
             case .gauge(let labelled):
+                guard isShown(labelled.labels) else { continue }
                 for (child, heads) in labelled.lines({ values, _ in [self.head(family.name, labelled.labels, values)] }) {
                     append(heads[0], MetricNumber.text(child.value), to: &lines)
                 }
             case .histogram(let labelled):
+                guard isShown(labelled.labels) else { continue }
                 for (child, heads) in labelled.lines({ heads($1.bounds, family.name, pairs(labelled.labels, $0)) }) {
                     append(child, heads, to: &lines)
                 }
             case .read(let body):
-                for sample in body() {
+                for sample in body() where isShown(sample.labels.map(\.name)) {
                     appendHead(family.name, sample.labels.sorted { $0.name < $1.name }, to: &lines)
                     append([], MetricNumber.text(sample.value), to: &lines)
                 }

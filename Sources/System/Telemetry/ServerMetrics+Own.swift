@@ -11,12 +11,17 @@ package struct OwnFamilies: Sendable {
     package let loopConnections: Gauge
     package let loopReadsTotal: Counter
     package let accessLogLostTotal: Counter
+    package let accessLogOmittedRefusalsTotal: Counter
+    package let authEnabled: Gauge
     package let quotaBytes: Labelled<Gauge>
     package let quotaUsedBytes: Labelled<Gauge>
     package let prefixWrittenBytes: Labelled<Gauge>
     package let prefixGrowthBytes: Labelled<Gauge>
     package let clientCertificates: Labelled<Gauge>
     package let clientCertificatesConnected: Labelled<Gauge>
+
+    /// The label of all families that name keys. With authentication on, only users who may read all keys get these families.
+    package static let keyLabel = "prefix"
 
     /// Ten milliseconds are among them, from which on a turn is logged.
     package static let turnBounds = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]
@@ -45,12 +50,17 @@ package struct OwnFamilies: Sendable {
             "covey_entries_waiting_bytes", "Memory taken by entries of the log that are not applied yet")
         accessLogLostTotal = registry.counter(
             "covey_access_log_lost_total", "Records of the access log that its disk did not take, or not in time")
-        quotaBytes = registry.gauges("covey_quota_bytes", "How much the keys below a prefix may take", ["prefix"])
-        quotaUsedBytes = registry.gauges("covey_quota_used_bytes", "How much the keys below a prefix with a quota take", ["prefix"])
+        accessLogOmittedRefusalsTotal = registry.counter(
+            "covey_access_log_omitted_refusals_total", "Refused calls left out of the access log because refusals had used their share")
+        authEnabled = registry.gauge("covey_auth_enabled", "1 when authentication is on")
+        quotaBytes = registry.gauges("covey_quota_bytes", "How much the keys below a prefix may take", [Self.keyLabel])
+        quotaUsedBytes = registry.gauges("covey_quota_used_bytes", "How much the keys below a prefix with a quota take", [Self.keyLabel])
         prefixWrittenBytes = registry.gauges(
-            "covey_prefix_written_bytes", "What was written below the busiest prefixes in the last hour, to the next 64 KiB", ["prefix"])
+            "covey_prefix_written_bytes", "What was written below the busiest prefixes in the last hour, to the next 64 KiB",
+            [Self.keyLabel])
         prefixGrowthBytes = registry.gauges(
-            "covey_prefix_growth_bytes", "By how much the keys below these prefixes grew in the last hour, to the next 64 KiB", ["prefix"])
+            "covey_prefix_growth_bytes", "By how much the keys below these prefixes grew in the last hour, to the next 64 KiB",
+            [Self.keyLabel])
         clientCertificates = registry.gauges(
             "covey_client_certificates", "Clients of the last day that showed a certificate, by the authority that vouches for them",
             ["authority"])

@@ -24,6 +24,13 @@ package struct BusyPrefix: Sendable, Equatable {
         }
     }
 
+    /// Explains an empty list when authentication may be the reason; nil otherwise.
+    package static func notice(_ counts: [String: MemberCounts]) -> String? {
+        guard counts.values.contains(where: \.isAuthEnabled), counts.values.allSatisfy(\.prefixes.isEmpty) else { return nil }
+        return "No key prefixes are shown. Authentication is on, so they appear only in covey top and covey ui, and only when the "
+            + "operator's certificate names a user who may read all keys."
+    }
+
     package var name: String { prefix.isEmpty ? "(keys without /)" : prefix }
 
     package var json: JSONValue {

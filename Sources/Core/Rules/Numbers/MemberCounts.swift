@@ -20,6 +20,8 @@ package struct MemberCounts: Sendable, Equatable {
 
     /// Only Covey's members tell.
     package var prefixes: [String: BusyPrefix] = [:]
+    /// With authentication on, members report prefixes only to users who may read all keys.
+    package var isAuthEnabled = false
 
     /// Nil when the page is not a member's.
     package init?(_ page: [UInt8]) {
@@ -44,8 +46,10 @@ package struct MemberCounts: Sendable, Equatable {
     /// Rejects most lines quickly.
     private static func isWanted(_ name: ArraySlice<UInt8>) -> Bool {
         name.count > 12 && (name.first == UInt8(ascii: "e") || name.first == UInt8(ascii: "p") || name.starts(with: ofPrefixes.utf8))
+            || name.elementsEqual(authEnabled.utf8)
     }
 
+    private static let authEnabled = "covey_auth_enabled"
     private static let ofPrefixes = "covey_prefix_"
 
     /// `labels`: `{prefix="/registry/pods/"}`, with a backslash before quotes and backslashes.
@@ -89,6 +93,7 @@ package struct MemberCounts: Sendable, Equatable {
         case "etcd_debugging_mvcc_keys_total": keys = value
         case "etcd_debugging_mvcc_watcher_total": watchers = value
         case "process_resident_memory_bytes": memoryBytes = value
+        case Self.authEnabled: isAuthEnabled = value > 0
         case "process_cpu_seconds_total": processorSeconds = value
         case "etcd_server_request_duration_seconds_bucket": if let bound { writes.add(bound, UInt64(value)) }
         case "etcd_disk_wal_fsync_duration_seconds_bucket": if let bound { syncs.add(bound, UInt64(value)) }

@@ -13,6 +13,8 @@ package struct PaceTable: Sendable {
 
     /// What grew most in the last hour comes first.
     package var busy: [BusyPrefix] = []
+    /// Why `busy` is empty.
+    package var busyNotice: String?
     /// The busiest first.
     package var clients: [BusyClients.Client]
 
@@ -50,6 +52,7 @@ package struct PaceTable: Sendable {
             let rows = busy.prefix(Self.busyShown).map { [Self.size($0.writtenBytes), Self.growth($0.growthBytes), $0.name] }
             out += "\n" + Columns.text([["WRITTEN/H", "GROWTH/H", "PREFIX"]] + rows)
         }
+        if let busyNotice { out += "\n\(busyNotice)\n" }
         if let prefixes {
             out += "\n" + Columns.text([["CHANGES/S", "PREFIX"]] + prefixes.map { [Self.rate($0.rate), $0.prefix] })
             if prefixes.isEmpty { out += "nothing has changed\n" }
@@ -96,6 +99,7 @@ package struct PaceTable: Sendable {
         }
         members.append(.init("clients", .array(busy)))
         members.append(.init("busyPrefixes", .array(self.busy.map(\.json))))
+        if let busyNotice { members.append(.init("busyPrefixesNotice", .string(busyNotice))) }
         if let prefixes {
             let all = prefixes.map { JSONValue.object([.init("prefix", .string($0.prefix)), .init("changesPerSecond", number($0.rate))]) }
             members.append(.init("prefixes", .array(all)))
