@@ -32,7 +32,9 @@ final class GRPCProxy {
     /// Registers every method that clients use. `members`: answers MemberList in place of a member.
     func register(_ router: GRPCRouter, members: ((_ call: Call) -> Void)?) {
         for method in RPC.all where !method.path.hasPrefix("/covey.") {
-            if method.path == RPC.Cluster.memberList.path, let members {
+            if namespace != nil, !ProxyNamespace.allowedMethods.contains(method.path) {
+                router.unary(method.path) { [unowned self] context, _ in server.finish(context.call, ProxyNamespace.refusal(method.path)) }
+            } else if method.path == RPC.Cluster.memberList.path, let members {
                 router.unary(method.path) { context, _ in members(context.call) }
             } else if method.clientStreams || method.serverStreams {
                 router.stream(method.path) { [unowned self] context in StreamPassage(self, context, method) }
@@ -49,10 +51,42 @@ final class GRPCProxy {
             let rewritten = try namespace?.request(method.path, message)
             var request = request(context, method)
             request.message = Self.framed(message, instead: rewritten)
-            UnaryPassage(self, context.call, method, request, isSafe: Self.isSafe(method, message)).begin()
+            let passage = UnaryPassage(self, context.call, method, request, isSafe: Self.isSafe(method, message))
+            guard let namespace else { return passage.begin() }
+            switch method.path {
+            case RPC.Maintenance.alarm.path:
+                guard try AlarmRequest(decoding: message).action == .get else {
+                    return server.finish(context.call, ProxyNamespace.refusal("changing an alarm"))
+                }
+                passage.begin()
+            case RPC.Lease.leaseRevoke.path:
+                begin(passage, ifLease: try LeaseRevokeRequest(decoding: message).id, isInside: namespace, context)
+            default: passage.begin()
+            }
         } catch {
             server.finish(context.call, GRPCStatus(.internal, "grpc: error unmarshalling request: \(error)"))
         }
+    }
+
+    /// Lease IDs are global, and a revocation deletes all keys of the lease. So the keys are looked up first, in the caller's name.
+    private func begin(_ passage: UnaryPassage, ifLease id: Int64, isInside namespace: ProxyNamespace, _ context: CallContext) {
+        var lookup = request(context, RPC.Lease.leaseTimeToLive)
+        lookup.message = Self.framed(LeaseTimeToLiveRequest(id: id, keys: true))
+        if context.deadline == 0 { lookup.deadline = .after(.seconds(10)) }
+        let call = context.call
+        let check = Question { [unowned self] result in
+            do throws(GRPCStatus) {
+                let bytes = try result.get()
+                guard let lease = try? LeaseTimeToLiveResponse(decoding: bytes.rawSpan) else {
+                    throw GRPCStatus(.internal, "the member's response to LeaseTimeToLive cannot be decoded")
+                }
+                guard lease.keys.allSatisfy({ $0.starts(with: namespace.prefix) }) else {
+                    throw ProxyNamespace.refusal("revoking this lease")
+                }
+                passage.begin()
+            } catch { server.finish(call, error) }
+        }
+        pool.submit(nextID(), lookup, check)
     }
 
     /// Sends a request of the proxy itself to a member, and calls `done` once.

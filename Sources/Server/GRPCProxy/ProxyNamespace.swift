@@ -1,7 +1,8 @@
 // --namespace shows clients of the proxy only the keys under a prefix, as if there were no others. The prefix is added to the keys
-// of requests and removed from those of answers. As in etcd's proxy, locks and elections keep their own names.
+// of requests and removed from those of answers. Methods that cannot be confined to the prefix are refused.
 
 import Foundations
+import GRPC
 import Wire
 
 struct ProxyNamespace {
@@ -11,6 +12,20 @@ struct ProxyNamespace {
     init?(_ text: String) {
         if text.isEmpty { return nil }
         prefix = Array(text.utf8)
+    }
+
+    /// Methods whose keys are rewritten below, or that neither name keys nor change the cluster. Any other method is refused,
+    /// including those added later. The proxy checks the requests of Alarm and LeaseRevoke as well.
+    static let allowedMethods = Set(
+        [
+            RPC.KV.range, RPC.KV.rangeStream, RPC.KV.put, RPC.KV.deleteRange, RPC.KV.txn, RPC.Watch.watch,
+            RPC.Lease.leaseGrant, RPC.Lease.leaseRevoke, RPC.Lease.leaseKeepAlive, RPC.Lease.leaseTimeToLive,
+            RPC.Auth.authenticate, RPC.Auth.authStatus, RPC.Cluster.memberList, RPC.Maintenance.status, RPC.Maintenance.alarm,
+            RPC.Health.check, RPC.Health.watch,
+        ].map(\.path))
+
+    static func refusal(_ what: String) -> GRPCStatus {
+        GRPCStatus(.permissionDenied, "covey: \(what) reaches outside the namespace of this proxy; send it to a member directly")
     }
 
     /// The request to send to the member; nil when the method has no keys.
