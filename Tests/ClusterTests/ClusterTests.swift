@@ -43,6 +43,11 @@ struct ClusterTests {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))
+    func `one client cannot spin a loop, exceed a quota, flush the access log or leave its namespace`() throws {
+        try run("isolation.py", ["--jobs", "3"])
+    }
+
+    @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `further loops answer what the member would, and nothing that it would refuse`() throws {
         try run("loops.py", ["--jobs", "2"])
     }

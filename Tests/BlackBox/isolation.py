@@ -1,0 +1,227 @@
+"""One client must not hurt the others: hang-ups, prefix quotas, the access log, anonymous endpoints, and proxy namespaces.
+
+    isolation.py --covey "PATH server" [SCENARIO...]
+"""
+
+import contextlib
+import glob
+import http.client
+import json
+import os
+import socket
+import struct
+import subprocess
+import time
+
+import grpc
+
+from cluster import CHANNEL, CLIENT_PORT, Failure, expect, scenario_main, until
+
+PROXY_PORT, METRICS_PORT = 34390, 34381
+
+
+def reset(connection):
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.close()
+
+
+def cpu_ticks(process):
+    with open("/proc/%d/stat" % process.pid) as file:
+        fields = file.read().rsplit(")", 1)[1].split()
+    return int(fields[11]) + int(fields[12])
+
+
+def increase(counter):
+    """During half a second. This is a sampling window: a slow machine can only make the result smaller."""
+    before = counter()
+    time.sleep(0.5)
+    return counter() - before
+
+
+@contextlib.contextmanager
+def proxy(stage, host, kind, endpoint, *flags):
+    words = stage.programs.commands["covey"] + [
+        kind, "start", "--endpoints", endpoint, "--listen-addr", "%s:%d" % (host, PROXY_PORT), *flags]
+    process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    try:
+        yield process, until("the proxy listens", lambda: socket.create_connection((host, PROXY_PORT)))
+    finally:
+        process.kill()
+        process.wait()
+
+
+def hang_up_at_a_member(stage):
+    """A put waits for a leader. Its client first closes its sending side, and then resets the connection."""
+    cluster = stage.cluster(2, tls=True)
+    node = cluster[1]
+    cluster[2].kill()
+    until("the leader is lost", lambda: node.metric("etcd_server_has_leader") == 0)
+    pending = node.metric("etcd_server_proposals_pending")
+    connection = cluster.certificates.context().wrap_socket(socket.create_connection((node.host, CLIENT_PORT)), server_hostname=node.host)
+    body = b'{"key":"YQ==","value":"Yg=="}'
+    connection.sendall(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+    connection.shutdown(socket.SHUT_WR)
+    until("the put waits", lambda: node.metric("etcd_server_proposals_pending") > pending)
+    reset(connection)
+    iterations = increase(lambda: node.metric("covey_turn_duration_seconds_count"))
+    expect(iterations < 1000, "%d loop iterations without any request" % iterations)
+    return "%d loop iterations" % iterations
+
+
+def hang_up_at_the_tcp_proxy(stage):
+    """The client has ended its input and resets the connection, while the member keeps its side open."""
+    host = stage.unstarted(1)[1].host
+    with socket.create_server((host, CLIENT_PORT)) as member:
+        member.settimeout(60)
+        with proxy(stage, host, "gateway", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
+            accepted = member.accept()[0]
+            accepted.settimeout(60)
+            client.shutdown(socket.SHUT_WR)
+            expect(accepted.recv(1) == b"", "the end of input is passed on")
+            reset(client)
+            ticks = increase(lambda: cpu_ticks(process))
+            accepted.close()
+    expect(ticks < 4, "%d CPU ticks without any traffic" % ticks)
+    return "%d CPU ticks" % ticks
+
+
+def hang_up_at_the_grpc_proxy(stage):
+    """The same while an HTTP request waits for a member that never responds."""
+    host = stage.unstarted(1)[1].host
+    with socket.create_server((host, CLIENT_PORT)) as member:
+        member.settimeout(60)
+        with proxy(stage, host, "grpc-proxy", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
+            client.sendall(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n")
+            client.shutdown(socket.SHUT_WR)
+            accepted = [member.accept()[0]]
+            while not accepted[-1].recv(3).startswith(b"GET"):
+                accepted.append(member.accept()[0])
+            reset(client)
+            ticks = increase(lambda: cpu_ticks(process))
+    expect(ticks < 4, "%d CPU ticks without any traffic" % ticks)
+    return "%d CPU ticks" % ticks
+
+
+def deletions_earn_no_quota(stage):
+    node = stage.cluster(1)[1]
+    node.put("covey.io/quotas/team/", "100000")
+    node.put("team/old", bytes(50_000))
+    deletions = [{"request_delete_range": {"key": b"team/old"}}] * 100
+    try:
+        node.call("KV/Txn", success=deletions + [{"request_put": {"key": b"team/new", "value": bytes(1_000_000)}}])
+        raise Failure("1 MB was stored under a quota of 100 kB")
+    except grpc.RpcError as error:
+        expect("quota exceeded" in error.details(), error.details())
+    node.call("KV/Txn", success=[
+        {"request_put": {"key": b"team/old", "value": b"x"}}, {"request_delete_range": {"key": b"team/", "range_end": b"\0"}}])
+    used = node.call("/coveypb.Quotas/List").quotas[0].used
+    expect(used == 0, "an empty prefix uses %d bytes" % used)
+
+
+def enable_auth(node):
+    """Users: root, and tenant, who may use the keys below /tenant/. Returns their tokens."""
+    for name in ("root", "tenant"):
+        node.call("Auth/UserAdd", name=name, password=name)
+        node.call("Auth/RoleAdd", name=name)
+        node.call("Auth/UserGrantRole", user=name, role=name)
+    node.call("Auth/RoleGrantPermission", name="tenant", perm={"permType": 2, "key": b"/tenant/", "range_end": b"/tenant0"})
+    node.call("Auth/AuthEnable")
+    return [node.call("Auth/Authenticate", name=name, password=name).token for name in ("root", "tenant")]
+
+
+def refusals_do_not_rotate_the_access_log(stage):
+    cluster = stage.unstarted(1)
+    node = cluster[1]
+    cluster.extra["all"] = [
+        "--access-log", node.directory + "/access.log", "--access-log-max-size", "1", "--access-log-max-files", "2", "--bcrypt-cost", "4"]
+    cluster.start()
+    root, tenant = enable_auth(node)
+    node.put("/evidence", "x", metadata=[("token", root)])
+    flood = [{"request_put": {"key": b"%d" % number + bytes(1000)}} for number in range(4)]
+    for number in range(600):
+        try:
+            node.call("KV/Txn", success=flood, metadata=[[], [("token", "forged.1")], [("token", tenant)]][number % 3])
+            raise Failure("a call without permission succeeded")
+        except grpc.RpcError:
+            pass
+    node.put("/later", "x", metadata=[("token", root)])
+    node.stop()
+    records = []
+    for path in glob.glob(os.path.join(node.directory, "access*.log")):
+        with open(path) as file:
+            records += map(json.loads, file)
+    written = [record["keys"] for record in records if record.get("outcome") == "ok"]
+    expect(written == [[{"put": "/evidence"}], [{"put": "/later"}]], "successful calls in the log: %s" % written)
+    logged, omitted = sum(record.get("call") == "Txn" for record in records), sum(record.get("omittedRefusals", 0) for record in records)
+    expect(logged > 0 and logged + omitted == 600, "%d refusals were logged and %d counted" % (logged, omitted))
+    return "%d refusals logged, %d counted" % (logged, omitted)
+
+
+def anonymous_endpoints_name_no_keys(stage):
+    cluster = stage.unstarted(1, tls=True)
+    node = cluster[1]
+    cluster.extra["all"] = [
+        "--listen-metrics-urls", "http://%s:%d" % (node.host, METRICS_PORT), "--access-log", node.directory + "/access.log",
+        "--access-log-prefixes", "/secret/", "--access-log-prefixes=/secret/", "--bcrypt-cost", "4"]
+    cluster.start()
+    cluster.certificates.issue("root")
+    node.put("covey.io/quotas//secret/", "10000000")
+    node.put("/secret/team/key", bytes(200_000))
+
+    def names_keys(path, certificate=None, token=None):
+        connection = (
+            http.client.HTTPSConnection(node.host, CLIENT_PORT, timeout=30, context=cluster.certificates.context(certificate))
+            if certificate else http.client.HTTPConnection(node.host, METRICS_PORT, timeout=30))
+        with contextlib.closing(connection):
+            connection.request("GET", path, headers={"Authorization": "Bearer " + token} if token else {})
+            response = connection.getresponse()
+            expect(response.status == 200, "%s: %d" % (path, response.status))
+            return b"secret" in response.read()
+
+    expect(names_keys("/metrics") and names_keys("/debug/vars"), "prefixes are shown while authentication is off")
+    root, tenant = enable_auth(node)
+    for path in ("/metrics", "/debug/vars"):
+        for who in ({}, {"certificate": "client"}, {"token": "forged.1"}, {"token": tenant}):
+            expect(not names_keys(path, **who), "%s shows key prefixes to %s" % (path, who))
+        for who in ({"certificate": "root"}, {"token": root}):
+            expect(names_keys(path, **who), "%s hides key prefixes from %s" % (path, who))
+
+
+def nothing_escapes_a_namespace(stage):
+    allowed = {
+        "Range", "RangeStream", "Put", "DeleteRange", "Txn", "Watch", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive",
+        "Authenticate", "AuthStatus", "MemberList", "Status", "Alarm", "Check"}
+    node = stage.cluster(1)[1]
+    methods = stage.programs.methods
+    with proxy(stage, node.host, "grpc-proxy", node.client_url, "--namespace", "/ns/") as (_, probe):
+        probe.close()
+        channel = grpc.insecure_channel("%s:%d" % (node.host, PROXY_PORT), options=CHANNEL)
+
+        def outcome(method, **fields):
+            method = method if method.startswith("/") else "/etcdserverpb." + method
+            try:
+                list(channel.unary_stream(method)(methods[method][0](**fields).SerializeToString(), timeout=20, wait_for_ready=True))
+                return "OK"
+            except grpc.RpcError as error:
+                return error.code().name
+
+        others = [method for method in methods if method.rsplit("/", 1)[1] not in allowed]
+        expect("/coveypb.Changes/Read" in others, "the list of methods is incomplete")
+        for method in others:
+            expect(outcome(method) == "PERMISSION_DENIED", "%s is passed on" % method)
+        expect(outcome("Maintenance/Alarm") == "OK", "alarms can be listed")
+        expect(outcome("Maintenance/Alarm", action=1, alarm=1) == "PERMISSION_DENIED", "an alarm can be raised")
+        for lease, key in ((1, "/other"), (2, "/ns/own")):
+            node.call("Lease/LeaseGrant", ID=lease, TTL=600)
+            node.put(key, "x", lease=lease)
+        expect(outcome("Lease/LeaseRevoke", ID=1) == "PERMISSION_DENIED" and node.get("/other"), "a foreign lease can be revoked")
+        expect(outcome("Lease/LeaseRevoke", ID=2) == "OK" and not node.get("/ns/own"), "the namespace's own lease can be revoked")
+        expect(outcome("Lease/LeaseRevoke", ID=3) == "NOT_FOUND", "an unknown lease is not found")
+        channel.close()
+    return "%d methods are refused" % len(others)
+
+
+if __name__ == "__main__":
+    scenario_main([
+        hang_up_at_a_member, hang_up_at_the_tcp_proxy, hang_up_at_the_grpc_proxy, deletions_earn_no_quota,
+        refusals_do_not_rotate_the_access_log, anonymous_endpoints_name_no_keys, nothing_escapes_a_namespace])
