@@ -11,6 +11,8 @@ enum Options {
     static let usual = [file, state]
 
     static let soak = Option("soak", .duration, default: "30s", "How long to wait after each member.")
+    static let confirmPlan = Option(
+        "confirm-plan", .text, "The hash of a plan that creates a new cluster although hosts have, or may have, member data.")
     static let overrides = [
         Option("override", .list, "Gates to skip on your own responsibility: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),
         Option("reason", .text, "The reason, recorded with the operation."),

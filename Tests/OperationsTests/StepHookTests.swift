@@ -64,6 +64,17 @@ import Testing
         #expect(failure?.text == "spec.hooks.beforeStep \(hook): \(reason)")
     }
 
+    @Test func `hooks in an inventory from a backup are commented out`() throws {
+        let plain = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n"
+        #expect(InventoryFile.disablingHooks(in: plain) == plain)
+        let block = "  hooks:\n    afterStep:\n    - /bin/evil\n  storage: {quota: 1GiB}\n"
+        #expect(
+            InventoryFile.disablingHooks(in: plain + block)
+                == plain + "#   hooks:\n#     afterStep:\n#     - /bin/evil\n  storage: {quota: 1GiB}\n")
+        let disguised = InventoryFile.disablingHooks(in: plain + "  \"hooks\": {afterStep: [/bin/evil]}\n")
+        #expect(disguised.contains("10.0.0.1") && disguised.split(separator: "\n").allSatisfy { $0.hasPrefix("#") })
+    }
+
     @Test func `what one leaves running is not waited for`() async throws {
         let progress = try progress("beforeStep: ['sleep 10 & echo told'], shell: true, timeout: 2s")
         var isBegun = false

@@ -16,6 +16,8 @@ package struct Hooks: Sendable, Equatable {
         if case .flag(let value)? = spec.find("hooks.shell")?.content { usesShell = value }
     }
 
+    package var isEmpty: Bool { Moment.allCases.allSatisfy { command($0) == nil } }
+
     /// Nil when no hook is configured for this moment.
     package func command(_ moment: Moment) -> [String]? {
         guard let own = words[moment], !own.isEmpty else { return nil }

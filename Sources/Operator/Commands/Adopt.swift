@@ -132,6 +132,10 @@ private struct AdoptCommand {
             throw FleetFailure(
                 code: 3, text: "no inventory describes this cluster:\n" + reasons.map { "  \($0)\n" }.joined() + "Nothing was changed.")
         }
+        // A draft has no hooks of its own, so these could only have been injected by a value that a host reported.
+        guard inventory.hooks.isEmpty else {
+            throw FleetFailure(code: 3, text: "what the hosts report would add hooks to the inventory. Nothing was changed.")
+        }
         // What is refused may never become one: nothing is left behind that looks like a cluster.
         if draft.refusals.isEmpty { try KeyFile.write(Array(draft.text.utf8), to: path, mode: 0o644) }
         return inventory

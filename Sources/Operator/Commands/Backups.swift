@@ -138,7 +138,11 @@ private struct BackupDesk {
             guard let file = files.first(where: { $0.name == BundledFile.inventory }) else {
                 throw Unclear(description: "\(chain.base.name.short) contains no inventory")
             }
-            let text = String(decoding: file.bytes, as: UTF8.self)
+            let stored = String(decoding: file.bytes, as: UTF8.self)
+            let text = InventoryFile.disablingHooks(in: stored)
+            if text != stored {
+                Output.error("Lines that may define hooks are commented out, because hooks run on this machine. Review them first.\n")
+            }
             if command.values.asJSON { Output.json(["inventory": .string(text)]) } else { Output.data(text) }
             return 0
         }

@@ -1,5 +1,5 @@
 // `covey op resume` and `covey op abort`: continue an operation that stopped midway, or give it up. Both use the inventory with
-// which the operation began, which the hosts have kept.
+// which the operation began, which the hosts have kept. That inventory must not choose what runs on the operator's machine.
 
 import Flags
 import Inventory
@@ -10,9 +10,18 @@ import Wire
 extension Verb {
     static let resumeOperation = Verb.onFleet(
         Command(
-            "resume", "[ID]", "continue an operation that stopped", options: Options.usual + Options.membership + [Options.soak])
+            "resume", "[ID]", "continue an operation that stopped",
+            options: Options.usual + Options.membership + [Options.soak, Options.confirmPlan])
     ) { command, fleet throws(FleetFailure) in
+        let own = command.file
         let (operation, command, fleet) = try await command.opened(fleet)
+        // The binary is run on this machine to learn its version.
+        if let binary = fleet.inventory.artifact.file, binary != own.inventory.artifact.file {
+            throw FleetFailure(
+                code: 3,
+                text: "according to the hosts, \(operation.id) installs \(binary), which \(own.path) does not name. Nothing was changed.\n"
+                    + "If that is right, set spec.server.artifact.file to it and resume again; otherwise: covey op abort \(operation.id)")
+        }
         return try await command.goOn(operation, fleet)
     }
 
@@ -37,7 +46,7 @@ extension FleetCommand {
         do throws(InventoryFile.Failure) {
             inventory = try InventoryFile.parse(Array(operation.inventory.utf8), "the inventory of \(operation.id)").inventory
         } catch { throw FleetFailure(code: 3, text: error.description) }
-        fleet.events.tell("\(operation.id) was begun with another inventory than \(file.path); the other one is used")
+        fleet.events.tell("\(operation.id) was begun with another inventory than \(file.path); the other one is used, except for its hooks")
         let theirs = InventoryFile(path: file.path, inventory: inventory, warnings: [])
         let command = FleetCommand(name: name, words: words, values: values, file: theirs)
         return (operation, command, try Fleet(fleet, theirs, operation.inventory, command.folder))

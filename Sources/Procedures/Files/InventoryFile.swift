@@ -43,6 +43,24 @@ package struct InventoryFile {
         return InventoryFile(path: path, inventory: inventory, warnings: reading.warnings)
     }
 
+    /// Comments out `spec.hooks` in an inventory that came from a backup, before it becomes an operator's own file. If the result
+    /// cannot be shown to have no hooks, every line is commented out.
+    package static func disablingHooks(in text: String) -> String {
+        func hasNoHooks(_ text: String) -> Bool { (try? parse(Array(text.utf8), "inventory"))?.inventory.hooks.isEmpty == true }
+        if hasNoHooks(text) { return text }
+        let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
+        var blockIndent: Int?
+        let edited = lines.map { line -> String in
+            let content = line.drop { $0 == " " }
+            let indent = line.count - content.count
+            if content.isEmpty || content.hasPrefix("#") { return String(line) }
+            if let outer = blockIndent, indent <= outer { blockIndent = nil }
+            if blockIndent == nil, content.hasPrefix("hooks:") { blockIndent = indent }
+            return blockIndent == nil ? String(line) : "# \(line)"
+        }.joined(separator: "\n")
+        return hasNoHooks(edited) ? edited : lines.map { "# \($0)\n" }.joined()
+    }
+
     /// Converts YAML into the core's own nodes, because core modules do not know YAML.
     package static func plain(_ node: YAMLNode) -> SourceNode {
         let place = Place(line: node.line, column: node.column)

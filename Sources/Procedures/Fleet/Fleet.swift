@@ -17,6 +17,9 @@ package final class Fleet: Sendable {
     package let gateway: Gateway
     package let events: EventLines
     package let interruption: Interruption
+    /// The hooks of the file that the operator named; nil for an agent. A fleet derived with another inventory keeps them, because
+    /// that inventory may come from a host.
+    let operatorHooks: Hooks?
     let desk = NewsDesk()
     package var inventory: Inventory { file.inventory }
     package var cluster: String { file.inventory.name }
@@ -45,16 +48,18 @@ package final class Fleet: Sendable {
         budget: Int64 = Fleet.budgetDefault, interruption: Interruption = Interruption()
     ) throws(FleetFailure) {
         let gateway = Gateway(whenAsked: loop, identity.toMembers)
-        try self.init(file, text, identity, gateway, soak: soak, budget: budget, interruption: interruption)
+        let hooks = identity.folder == nil ? nil : file.inventory.hooks
+        try self.init(file, text, identity, gateway, hooks: hooks, soak: soak, budget: budget, interruption: interruption)
     }
 
     private init(
-        _ file: InventoryFile, _ text: String, _ identity: FleetIdentity, _ gateway: Gateway, soak: Duration, budget: Int64,
-        interruption: Interruption
+        _ file: InventoryFile, _ text: String, _ identity: FleetIdentity, _ gateway: Gateway, hooks: Hooks?, soak: Duration,
+        budget: Int64, interruption: Interruption
     ) throws(FleetFailure) {
         self.file = file
         self.text = text
         self.identity = identity
+        operatorHooks = hooks
         self.soak = soak
         self.budget = budget
         self.interruption = interruption
@@ -68,13 +73,15 @@ package final class Fleet: Sendable {
         let identity: FleetIdentity
         do throws(PKIError) { identity = try .ofOperator(folder, file.inventory) } catch { throw FleetFailure(text: "\(error)") }
         try self.init(
-            file, text, identity, other.gateway, soak: other.soak, budget: other.budget, interruption: other.interruption)
+            file, text, identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.budget,
+            interruption: other.interruption)
     }
 
     /// The same cluster, hosts and operator, with another text of the inventory.
     package convenience init(_ other: Fleet, _ file: InventoryFile, _ text: String) throws(FleetFailure) {
         try self.init(
-            file, text, other.identity, other.gateway, soak: other.soak, budget: other.budget, interruption: other.interruption)
+            file, text, other.identity, other.gateway, hooks: other.operatorHooks, soak: other.soak, budget: other.budget,
+            interruption: other.interruption)
     }
 
     /// Callers have checked that the authorities are here.

@@ -1,5 +1,6 @@
 // `spec.hooks` runs programs before and after each step, on the machine where the operation was started. An agent that conducts
-// runs none, because whoever can write its inventory file must not be able to run programs.
+// runs none, because whoever can write its inventory file must not be able to run programs. For the same reason hooks are
+// taken only from the operator's own file, never from an inventory that a host has supplied.
 
 import Inventory
 import JSON
@@ -34,10 +35,10 @@ package struct StepHooks: FleetPart {
 
     /// Throws when the hook fails. Its output is shown.
     func run(_ moment: Hooks.Moment, _ step: Step) async throws(FleetFailure) {
-        guard identity.folder != nil, let command = inventory.hooks.command(moment) else { return }
+        guard let hooks = fleet.operatorHooks, let command = hooks.command(moment) else { return }
         var step = step
         step.failure = step.failure.map { String($0.prefix(Self.failureLettersMax)) }
-        let (seconds, input) = (inventory.hooks.timeoutSeconds, Array((step.json(moment, cluster).text() + "\n").utf8))
+        let (seconds, input) = (hooks.timeoutSeconds, Array((step.json(moment, cluster).text() + "\n").utf8))
         let result = await onOwnThread { () -> Result<PipedProcess.Result, SystemError> in
             do throws(SystemError) {
                 return .success(try PipedProcess.run(command, input: input, within: UInt64(seconds) * 1_000_000_000))
