@@ -30,6 +30,7 @@ struct FleetCommand: Sendable {
             inventory: inventory, voters: voters, attestedDead: Set(values.list("attest-dead")), acceptsAnyCount: values.bool("accept-even")
         )
         wish.overrides = try overrides()
+        if values.option(Options.confirmPlan.name) != nil { wish.confirmedPlan = values.text(Options.confirmPlan.name) }
         return wish
     }
 

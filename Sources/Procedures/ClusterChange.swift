@@ -51,6 +51,8 @@ package struct ClusterChange: Sendable {
             if resuming == nil { gates?.termBefore = term }
         }
         if isDryRun { return isDetailed ? 10 : 0 }
+        // The plan is made again under the claim and must have the same hash, so the confirmation covers what is carried out.
+        if let refusal = first.missingConfirmation(wish) { throw FleetFailure(code: 3, text: "refused, nothing was changed.\n\(refusal)") }
         let (wanted, context) = (wish, gates)
         try await fleet.hold(kind, arguments + recorded(wanted), resuming: resuming, needsAll: first.makesCluster, plan: first.hash) {
             held throws(FleetFailure) in try await carryOut(first, wanted, context, fleet, held)

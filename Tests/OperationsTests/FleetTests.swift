@@ -306,6 +306,40 @@ import Testing
         #expect(fleet.covey("decommission", "--cluster", "--confirm", "main").status == 0)
     }
 
+    /// The hosts keep the inventory with which an operation began, so beginning one with another file plants it there.
+    @Test func `op resume runs no hook and no binary that only the hosts name`() throws {
+        let fleet = try Fleet()
+        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        func use(_ settings: String) throws {
+            try KeyFile.write(Array(fleet.inventory(settings).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        }
+        func hook(_ name: String, exit code: Int) -> String {
+            "  hooks: {shell: true, beforeStep: ['echo \(name) >> \(fleet.folder)/ran; exit \(code)']}\n"
+        }
+        for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }
+        try use(hook("planted", exit: 0))
+        try #require(fleet.covey("apply").status == 4)
+        fleet.start("n3")
+        unlink(fleet.folder + "/ran")
+        try use(hook("own", exit: 1))
+        let resumed = fleet.covey("op", "resume")
+        #expect(resumed.status == 4 && fleet.text("ran") == "own\n", "\(resumed.output)")
+
+        try #require(fleet.covey("op", "abort").status == 0)
+        let binary = fleet.folder + "/planted"
+        let script = "#!/bin/sh\necho binary >> \(fleet.folder)/ran\nexec \(RealTools.covey) \"$@\"\n"
+        try KeyFile.write(Array(script.utf8), to: binary, mode: 0o755)
+        try use("  server: {artifact: {file: \(binary), allowUnsigned: true}}\n")
+        fleet.kill("n3")
+        fleet.start("n3", crashAt: "certificates/intent")
+        let begun = fleet.covey("apply")
+        try #require(begun.status == 4, "\(begun.output)")
+        unlink(fleet.folder + "/ran")
+        try use("")
+        let refused = fleet.covey("op", "resume")
+        #expect(refused.status == 3 && refused.output.contains("does not name") && fleet.text("ran").isEmpty, "\(refused.output)")
+    }
+
     @Test func `a bootstrap over data nobody knows is refused, and one that was begun can be given up`() throws {
         let fleet = try Fleet()
         try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
@@ -327,7 +361,16 @@ import Testing
         // Away when it was given up, this one comes back with what nobody else has any more.
         fleet.start("n3")
         #expect(fleet.text("n3/var/lib/covey-agent/main/ledger.json").contains("\"pending\""))
-        let made = fleet.covey("apply")
+        // That the others have recorded its cluster as ended does not suffice to quarantine its data.
+        let evidence = "n3/var/lib/covey/main/member/evidence"
+        try KeyFile.makeFolder(fleet.folder + "/n3/var/lib/covey/main/member")
+        try KeyFile.write(Array("data".utf8), to: "\(fleet.folder)/\(evidence)", mode: 0o600)
+        let unconfirmed = fleet.covey("apply")
+        #expect(unconfirmed.status == 3 && unconfirmed.output.contains("n3 has member data"), "\(unconfirmed.output)")
+        #expect(fleet.covey("apply", "--confirm-plan", "main").status == 3)
+        #expect(fleet.text(evidence) == "data" && fleet.text("n1/var/lib/covey-agent/main/ledger.json").isEmpty, "nothing was changed")
+        let plan = try #require(unconfirmed.output.firstMatch(of: #/--confirm-plan ([0-9a-f]{12})/#)?.output.1)
+        let made = fleet.covey("apply", "--confirm-plan", String(plan))
         try #require(made.status == 0, "\(made.output)")
         #expect(made.output.contains("was given up while it was away"), "\(made.output)")
         #expect(fleet.text("n1/var/lib/covey-agent/main/ledger.json") != token)

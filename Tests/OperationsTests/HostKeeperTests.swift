@@ -177,6 +177,17 @@ final class RememberingBackend: ServiceBackend {
         #expect(KeyFile.exists(folder + "/var/lib/covey/main.identity.json"), "what the data says itself is written down again")
     }
 
+    @Test func `data is reported in the directory that a bootstrap would use, and where it cannot be ruled out`() throws {
+        let wanted = Self.text + "  storage: {dataDir: /srv/kv}\n"
+        let member = keeper.folders.root + "/srv/kv/member"
+        #expect(try !keeper.observe("main", against: wanted).hasData)
+        try KeyFile.makeFolder(member)
+        #expect(try keeper.observe("main", against: wanted).hasData)
+        // A link to itself fails with ELOOP, which root cannot override as it can permissions.
+        try #require(rmdir(member) == 0 && symlink("member", member) == 0)
+        #expect(try keeper.observe("main", against: wanted).hasData)
+    }
+
     @Test func `records that were deleted are made again, and those that were given up are not`() throws {
         _ = try claim("a", 1)
         let ledger = activeLedger()

@@ -130,6 +130,38 @@ import Wire
         #expect(refusal { try decide(hosts) } == "AGENTS")
     }
 
+    @Test func `a bootstrap needs confirmation wherever a host has member data or may have`() throws {
+        let ended = ledger(["kv1", "kv2", "kv3"], token: "main-0")
+        let cases: [(host: String, seen: ChangePlan.Seen, warning: String)] = [
+            ("kv1", .init(ledger: ended, isVoid: true, hasData: true), "its data quarantined"),
+            ("kv1", .init(ledger: ended, isVoid: true, hasData: true, isRunning: true, isHealthy: true), "its data quarantined"),
+            ("kv1", .init(ledger: ended, isVoid: true), "its data was not found"),
+            ("kv1", .init(isRunning: true), "runs a server"),
+            ("kv4", .init(hasData: true), "has member data of an unknown cluster"),
+            ("kv4", .init(hasAgent: false), "it is unknown whether it has member data"),
+        ]
+        var wish = ChangePlan.Wish(inventory: inventory)
+        let harmless = try decide(bare())
+        #expect(harmless.missingConfirmation(wish) == nil)
+        for (host, seen, warning) in cases {
+            var hosts = bare()
+            hosts[host] = seen
+            let plan = try decide(hosts)
+            #expect(plan.text(inventory).contains(warning) && plan.text(inventory).contains("--confirm-plan \(plan.hash)"))
+            for other in [nil, "", harmless.hash] {
+                wish.confirmedPlan = other
+                #expect(plan.missingConfirmation(wish)?.gate == "DATA", "\(warning)")
+            }
+            wish.confirmedPlan = plan.hash
+            #expect(plan.missingConfirmation(wish) == nil)
+        }
+        var hosts = bare()
+        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending), hasData: true, isRunning: true)
+        #expect(try decide(hosts).dataWarnings.isEmpty, "the data of the bootstrap that is continued")
+        hosts["kv2"] = .init(ledger: ended, isVoid: true, hasData: true)
+        #expect(try decide(hosts).dataWarnings.count == 1, "a pending ledger on one host confirms nothing")
+    }
+
     @Test func `an interrupted bootstrap goes on with its own token`() throws {
         var hosts = bare()
         hosts["kv1"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-7")

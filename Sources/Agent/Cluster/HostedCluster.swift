@@ -73,7 +73,13 @@ final class HostedCluster {
         _ = try? records.ledger()
         seen.ledger = RecordFile.text(folders.ledger(name))
         seen.identity = RecordFile.text(keeper.identityFile(name, inventory))
-        seen.hasData = KeyFile.exists(folders.data(name, inventory) + "/member")
+        var directories = [folders.data(name, inventory)]
+        // A bootstrap would use the directory in the operator's inventory, which is not in effect here yet. An invalid inventory is
+        // refused by the steps.
+        if seen.ledger.isEmpty, !wanted.isEmpty, let file = try? InventoryFile.parse(Array(wanted.utf8), "inventory") {
+            directories.append(folders.data(name, file.inventory))
+        }
+        seen.hasData = directories.contains(where: MemberData.mayExist)
         if let room = DiskSpace.room(folders.data(name, inventory)) { (seen.diskFree, seen.diskSize) = (room.free, room.size) }
         seen.engine = DataFolder.engine(folders.data(name, inventory))
         let unit = health.withLastWords(try keeper.perform { () throws(BackendError) in try keeper.backend.state(name) })

@@ -14,6 +14,11 @@ import Rules
 struct MemberData: ClusterPart {
     let hosted: HostedCluster
 
+    /// False only when the directory is known to hold no member data. A directory that cannot be read may hold some.
+    static func mayExist(in dataDirectory: String) -> Bool {
+        unsafe access(dataDirectory + "/member", F_OK) == 0 || errno != ENOENT && errno != ENOTDIR
+    }
+
     /// The member that wrote the data, according to its log. Nil when there is no readable log.
     func storedOwner() -> LogIdentity? {
         let inventory = hosted.inventory

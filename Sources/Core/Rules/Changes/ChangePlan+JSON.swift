@@ -36,6 +36,7 @@ extension ChangePlan {
                             .init("lines", .array(one.found.lines.map { .string($0) })), .init("remedy", .string(one.found.remedy)),
                         ])
                     })),
+            .init("dataWarnings", .array(dataWarnings.map { .string($0) })),
             .init("unwell", .array(unwell.map { .object([.init("host", .string($0.host)), .init("what", .string($0.what))]) })),
         ])
     }

@@ -150,6 +150,8 @@ package struct ChangePlan: Sendable, Equatable {
         package var rebuilds: [String: String] = [:]
         /// The operator accepts an even number of voters, or a single one.
         package var acceptsAnyCount = false
+        /// The hash of the plan that the operator has confirmed. It is never taken from a host's record of an operation.
+        package var confirmedPlan: String?
 
         package init(
             inventory: Inventory, program: Program? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
@@ -174,7 +176,11 @@ package struct ChangePlan: Sendable, Equatable {
     /// Members that stay and are not well: what is not known, or does not serve, is not said to be as it should be.
     package var unwell: [Unwell] = []
 
+    /// Hosts that have member data, or may have, although the plan creates a new cluster. Such a plan needs confirmation.
+    package var dataWarnings: [String] = []
+
     package static func decide(_ wish: Wish, _ seen: [String: Seen]) throws(Refusal) -> ChangePlan {
+        let observed = seen
         try checkNames(wish.inventory, seen)
         let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
         // Void data is set aside before anything else is done (see Fleet.clearVoid), so the plan ignores it.
@@ -188,7 +194,11 @@ package struct ChangePlan: Sendable, Equatable {
         }
         let ledger = try newestLedger(seen)
         try checkCount(wanted.count, wish)
-        guard let ledger, ledger.state == .active else { return try bootstrap(wish, wanted, ledger, seen) }
+        guard let ledger, ledger.state == .active else {
+            var plan = try bootstrap(wish, wanted, ledger, seen)
+            plan.dataWarnings = wish.inventory.hosts.compactMap { dataWarning($0.name, observed[$0.name]) }
+            return plan
+        }
         try checkGeneration(wish.inventory, seen)
         return try change(wish, wanted, ledger, seen)
     }
@@ -493,6 +503,7 @@ extension ChangePlan {
             let tolerance = kind == .change ? step.toleranceAfter : (step.votersAfter - 1) / 2
             text += "|\(step.action) \(step.votersAfter) \(tolerance)"
         }
+        for warning in dataWarnings { text += "|\(warning)" }
         return String(InventoryHash.of(text).prefix(12))
     }
 
@@ -529,6 +540,10 @@ extension ChangePlan {
         }
         out += "  inventory \(inventory.digest.short)\n" + shownDifferences
         out += unwell.map { "  ! \($0.text)\n" }.joined()
+        if !dataWarnings.isEmpty {
+            out += "This plan creates a NEW, EMPTY cluster and needs --confirm-plan \(hash), because:\n"
+            out += dataWarnings.map { "  ! \($0)\n" }.joined()
+        }
         guard !steps.isEmpty else {
             return out
                 + (isAsItShouldBe
