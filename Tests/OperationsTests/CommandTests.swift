@@ -1,4 +1,5 @@
 import Flags
+import Glibc
 import JSON
 import PKI
 import TestSupport
@@ -31,6 +32,25 @@ import Testing
             return
         }
         #expect(Self.tree.complaint(command) == example.complaint)
+    }
+
+    @Test(arguments: [
+        ("backup create", "now"), ("backup list", "ls"), ("backup -- create", "now"), ("help backup create", "now"), ("aply", "apply"),
+        ("sever", "server"), ("member ad kv4", "add"), ("agent jion", "join"), ("kubeadm restor", "restore"), ("op xyzzy", "resume"),
+        ("quota sett /a 1MB", "set"), ("ctl putt a b", "put"), ("ctl member lsit", "list"), ("ctl help lease grnat", "grant"),
+        ("util snapshot restor2", "restore"), ("server gatway start", "gateway"), ("server grpc-proxy strat", "start"),
+    ]) func `a mistyped subcommand exits with 2 and suggests the right one`(line: String, suggestion: String) {
+        let run = Subprocess.run(RealTools.covey, line.split(separator: " ").map(String.init))
+        #expect(run.status == 2 && run.output.contains("\t\(suggestion)\n"), "\(run.output)")
+    }
+
+    @Test(arguments: [("etcdctl", "member"), ("etcdutl", "snapshot"), ("etcd", "gateway")])
+    func `under upstream's names a mistyped subcommand shows help as upstream does`(name: String, group: String) throws {
+        let directory = temporaryFolder("personality")
+        try KeyFile.makeFolder(directory)
+        symlink(RealTools.covey, "\(directory)/\(name)")
+        let run = Subprocess.run("\(directory)/\(name)", [group, "xyzzy"])
+        #expect(run.status == 0 && run.output.lowercased().contains("usage"), "\(run.output)")
     }
 
     @Test func `help has no heading without anything below it`() {

@@ -9,7 +9,7 @@ package enum CtlProgram {
     /// The commands, for manual pages and completion.
     package static var commands: Command { CtlCommandTree.root(named: "covey ctl", ToolRelease(nil, isEtcds: false)) }
 
-    /// `calledAs`: "etcdctl" or "covey ctl". The name changes texts, not behaviour.
+    /// `calledAs`: "etcdctl" or "covey ctl". The name changes texts, and how an unknown sub-command is treated.
     package static func run(arguments: [String], calledAs name: String) -> Int32 {
         let isEtcdctl = name == "etcdctl"
         var environment = EnvironmentVariables(lines: ChildProcess.environment)
@@ -35,7 +35,7 @@ package enum CtlProgram {
         let root = CtlCommandTree.root(named: name, release)
         let help = CtlHelp(root: root, release: release, console: console)
         do throws(CommandLineFailure) {
-            switch try CommandLineParser(root, prefixMatching: true).parse(words) {
+            switch try CommandLineParser(root, prefixMatching: true, isStrict: !isEtcdctl).parse(words) {
             case .help(let path, let command): help.show(path, command)
             case .unknownHelpTopic(let words):
                 console.errorLine("Unknown help topic [\(words.map { "`\($0)`" }.joined(separator: " "))]")
@@ -46,7 +46,7 @@ package enum CtlProgram {
             return 0
         } catch {
             help.explain(error)
-            return 1
+            return error.exitCode(isStrict: !isEtcdctl)
         }
     }
 

@@ -9,7 +9,7 @@ package enum UtilProgram {
     /// The commands, for manual pages and completion.
     package static var commands: Command { UtilCommandTree.root(named: "covey util", ToolRelease(nil, isEtcds: false)) }
 
-    /// `calledAs`: "etcdutl" or "covey util". The name changes texts, not behaviour.
+    /// `calledAs`: "etcdutl" or "covey util". The name changes texts, and how an unknown sub-command is treated.
     package static func run(arguments: [String], calledAs name: String) -> Int32 {
         let isEtcdutl = name == "etcdutl"
         var variables: [String: String] = [:]
@@ -26,7 +26,7 @@ package enum UtilProgram {
         let root = UtilCommandTree.root(named: name, release)
         let usage = PlainUsage(root: root)
         do throws(CommandLineFailure) {
-            switch try CommandLineParser(root, prefixMatching: true).parse(words) {
+            switch try CommandLineParser(root, prefixMatching: true, isStrict: !isEtcdutl).parse(words) {
             case .help(let path, let command):
                 console.out(isEtcdutl ? usage.text(path, command) : usage.help(path, command))
             case .unknownHelpTopic(let words):
@@ -43,7 +43,7 @@ package enum UtilProgram {
             return 0
         } catch {
             explain(error, usage, console)
-            return 1
+            return error.exitCode(isStrict: !isEtcdutl)
         }
     }
 

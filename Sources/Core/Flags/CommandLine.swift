@@ -15,7 +15,7 @@ package struct ParsedCommand: Sendable {
 }
 
 package enum CommandLineFailure: Error, Sendable, CustomStringConvertible {
-    /// A word that names no command of the root; suggestions in the order of the definitions.
+    /// A word that names no sub-command of `root`; suggestions in the order of the definitions.
     case unknownCommand(String, root: String, suggestions: [String])
     /// A flag that does not exist or a value that is none. The command's usage is shown with it.
     case badFlag(message: String, path: [String], command: Command)
@@ -28,6 +28,11 @@ package enum CommandLineFailure: Error, Sendable, CustomStringConvertible {
                     ? "" : "\n\nDid you mean this?\n" + suggestions.map { "\t\($0)\n" }.joined())
         case .badFlag(let message, _, _): message
         }
+    }
+
+    /// etcd's tools exit with 1 for every failure. Covey's own commands exit with 2 for an unknown command.
+    package func exitCode(isStrict: Bool) -> Int32 {
+        if case .unknownCommand = self, isStrict { 2 } else { 1 }
     }
 }
 
@@ -43,8 +48,12 @@ package struct CommandLineParser: Sendable {
     package var root: Command
     package var prefixMatching: Bool
 
-    package init(_ root: Command, prefixMatching: Bool) {
+    /// Whether an unknown sub-command is an error at any depth. Otherwise, as in cobra, it shows the help of its group.
+    package var isStrict: Bool
+
+    package init(_ root: Command, prefixMatching: Bool, isStrict: Bool = false) {
         self.root = root
+        self.isStrict = isStrict
         self.prefixMatching = prefixMatching
     }
 
@@ -57,7 +66,10 @@ package struct CommandLineParser: Sendable {
             path.append(next.name)
             command = next
         }
-        if path == ["help"], !rest.contains("--help"), !rest.contains("-h") { return help(about: rest) }
+        if path == ["help"], !rest.contains("--help"), !rest.contains("-h") {
+            return isStrict ? try parse(rest + ["--help"]) : help(about: rest)
+        }
+        if isStrict, let (_, word) = firstWord(rest, for: command, at: path) { try refuse(word, asSubcommandOf: command, at: path) }
         if path.isEmpty, let (_, word) = firstWord(rest, for: root, at: []) {
             throw .unknownCommand(word, root: root.name, suggestions: suggestions(for: word))
         }
@@ -67,6 +79,8 @@ package struct CommandLineParser: Sendable {
         } catch {
             throw .badFlag(message: error.message, path: path, command: command)
         }
+        // A word after `--`.
+        if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
         if let count = command.wordCount, flags.words.count != count {
             throw .badFlag(message: "accepts \(count) arg(s), received \(flags.words.count)", path: path, command: command)
@@ -80,6 +94,17 @@ package struct CommandLineParser: Sendable {
             ParsedCommand(
                 path: path, command: command, values: flags.values, words: flags.words,
                 wordsBeforeDashes: flags.wordsBeforeDashes))
+    }
+
+    /// Throws unless the word can be an argument. Where both are possible, one that resembles a sub-command is taken for a typo.
+    private func refuse(_ word: String, asSubcommandOf command: Command, at path: [String]) throws(CommandLineFailure) {
+        let names = command.commands.filter { !$0.hidden }.map(\.name)
+        if command.commands.isEmpty { return }
+        let similar = Suggestions.intended(by: word, among: names)
+        let isPath = word.contains(".") || word.contains("/")
+        if command.runnable, !command.arguments.isEmpty, similar.isEmpty || isPath { return }
+        throw .unknownCommand(
+            word, root: ([root.name] + path).joined(separator: " "), suggestions: similar.isEmpty && !path.isEmpty ? names : similar)
     }
 
     /// All options that a command accepts, its own first.
@@ -150,6 +175,18 @@ package enum Suggestions {
             let candidate = name.lowercased()
             return candidate.hasPrefix(typed) || distance(typed, candidate) <= 2
         }
+    }
+
+    /// Words that tools use for the same action.
+    private static let synonyms: [Set<String>] = [
+        ["add", "create", "make", "new", "now", "save", "take"], ["list", "ls"], ["del", "delete", "prune", "remove", "revoke", "rm"],
+        ["describe", "get", "show"],
+    ]
+
+    /// Synonyms of what was typed if there are any, and otherwise the nearest names.
+    package static func intended(by word: String, among names: [String]) -> [String] {
+        let same = names.filter { name in synonyms.contains { $0.contains(word) && $0.contains(name) } }
+        return same.isEmpty ? nearest(to: word, among: names) : same
     }
 
     /// Insertions, deletions and replacements needed to turn one into the other.

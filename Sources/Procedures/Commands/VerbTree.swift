@@ -17,7 +17,7 @@ package struct VerbTree: Sendable {
     package func run(_ words: [String]) -> Int32? {
         guard let first = words.first, verbs.contains(where: { $0.name == first }) else { return nil }
         do throws(CommandLineFailure) {
-            switch try CommandLineParser(command, prefixMatching: false).parse(words) {
+            switch try CommandLineParser(command, prefixMatching: false, isStrict: true).parse(words) {
             case .run(var typed):
                 Self.findStateFolder(&typed.values)
                 Output.isForPrograms.set(typed.values.asJSON)

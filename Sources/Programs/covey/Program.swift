@@ -31,7 +31,13 @@ import Server
         if let code = Commands.run(words) { return code }
         let rest = Array(words.dropFirst())
         switch first {
-        case "server": return server(rest, calledAs: "covey server")
+        case "server":
+            // Any other stray word is refused as etcd refuses it.
+            let proxies = ["gateway", "grpc-proxy"]
+            if let word = rest.first, !word.isEmpty, !proxies.contains(word), !Suggestions.intended(by: word, among: proxies).isEmpty {
+                return refuse(word, below: "covey server", among: proxies)
+            }
+            return server(rest, calledAs: "covey server")
         case "ctl": return CtlProgram.run(arguments: rest, calledAs: "covey ctl")
         // The same as `covey ctl du`: they are looked for among the commands for clusters.
         case "du", "quota": return CtlProgram.run(arguments: words, calledAs: "covey ctl")
@@ -49,9 +55,15 @@ import Server
             print(help)
             return 0
         default:
-            ServerProgram.complain("covey: there is no command \"\(first)\"; see: covey help")
-            return 2
+            let own = ["server", "ctl", "du", "quota", "util", "man", "completion", "version", "help"]
+            return refuse(first, below: "covey", among: Commands.tree.command.listed.map(\.name) + own)
         }
+    }
+
+    private static func refuse(_ word: String, below command: String, among names: [String]) -> Int32 {
+        let failure = CommandLineFailure.unknownCommand(word, root: command, suggestions: Suggestions.intended(by: word, among: names))
+        ServerProgram.complain("covey: \(failure)\nRun '\(command) --help' for usage.")
+        return 2
     }
 
     private static func server(_ words: [String], calledAs name: String) -> Int32 {

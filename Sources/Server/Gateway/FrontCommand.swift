@@ -12,9 +12,10 @@ enum FrontCommand {
     ) -> Int32 {
         var root = Command(program, "", "", commands: [Command(name, "", "\(name) related command", commands: [start])])
         root.runnable = false
+        let isStrict = program != "etcd"
         let usage = PlainUsage(root: root)
         do throws(CommandLineFailure) {
-            switch try CommandLineParser(root, prefixMatching: false).parse(words) {
+            switch try CommandLineParser(root, prefixMatching: false, isStrict: isStrict).parse(words) {
             case .help(let path, let command):
                 Process.write(usage.help(path, command), to: STDOUT_FILENO)
                 return 0
@@ -29,7 +30,7 @@ enum FrontCommand {
         } catch {
             ServerProgram.complain("Error: \(error)")
             if case .badFlag(_, let path, let command) = error { ServerProgram.complain(usage.text(path, command)) }
-            return 1
+            return error.exitCode(isStrict: isStrict)
         }
     }
 }
