@@ -187,10 +187,31 @@ def anonymous_endpoints_name_no_keys(stage):
             expect(names_keys(path, **who), "%s hides key prefixes from %s" % (path, who))
 
 
+def check_locks_and_elections(node, channel, methods):
+    def call(method, **fields):
+        request, response = methods[method]
+        return response.FromString(next(channel.unary_stream(method)(request(**fields).SerializeToString(), timeout=20)))
+    election = "/v3electionpb.Election/"
+    key = call("/v3lockpb.Lock/Lock", name=b"l").key
+    expect(key.startswith(b"l/") and node.get(b"/ns/" + key) is not None, "the lock is in the namespace")
+    for unlocked in (b"/other", key):
+        call("/v3lockpb.Lock/Unlock", key=unlocked)
+    expect(node.get("/other") and node.get(b"/ns/" + key) is None, "Unlock deletes keys of the namespace only")
+    leader = call(election + "Campaign", name=b"e", value=b"1").leader
+    call(election + "Proclaim", leader=leader, value=b"2")
+    expect(node.get(b"/ns/" + leader.key) == b"2", "the election is in the namespace")
+    expect([call(election + method, name=b"e").kv.key for method in ("Leader", "Observe")] == [leader.key] * 2, "its leader is found")
+    foreign = dict(key=b"/other", rev=node.call("KV/Range", key=b"/other").kvs[0].create_revision)
+    for resigned in (foreign, leader):
+        call(election + "Resign", leader=resigned)
+    expect(node.get("/other") and node.get(b"/ns/" + leader.key) is None, "Resign deletes keys of the namespace only")
+
+
 def nothing_escapes_a_namespace(stage):
     allowed = {
         "Range", "RangeStream", "Put", "DeleteRange", "Txn", "Watch", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive",
-        "Authenticate", "AuthStatus", "MemberList", "Status", "Alarm", "Check"}
+        "Authenticate", "AuthStatus", "MemberList", "Status", "Alarm", "Check", "Compact", "Lock", "Unlock", "Campaign", "Proclaim",
+        "Leader", "Observe", "Resign"}
     node = stage.cluster(1)[1]
     methods = stage.programs.methods
     with proxy(stage, node.host, "grpc-proxy", node.client_url, "--namespace", "/ns/") as (_, probe):
@@ -217,6 +238,7 @@ def nothing_escapes_a_namespace(stage):
         expect(outcome("Lease/LeaseRevoke", ID=1) == "PERMISSION_DENIED" and node.get("/other"), "a foreign lease can be revoked")
         expect(outcome("Lease/LeaseRevoke", ID=2) == "OK" and not node.get("/ns/own"), "the namespace's own lease can be revoked")
         expect(outcome("Lease/LeaseRevoke", ID=3) == "NOT_FOUND", "an unknown lease is not found")
+        check_locks_and_elections(node, channel, methods)
         channel.close()
     return "%d methods are refused" % len(others)
 

@@ -15,13 +15,15 @@ struct ProxyNamespace {
     }
 
     /// Methods whose keys are rewritten below, or that neither name keys nor change the cluster. Any other method is refused,
-    /// including those added later. The proxy checks the requests of Alarm and LeaseRevoke as well.
+    /// including those added later. The proxy checks the requests of Alarm and LeaseRevoke as well. Compact changes no current key, and
+    /// a Kubernetes API server needs it.
     static let allowedMethods = Set(
         [
             RPC.KV.range, RPC.KV.rangeStream, RPC.KV.put, RPC.KV.deleteRange, RPC.KV.txn, RPC.Watch.watch,
             RPC.Lease.leaseGrant, RPC.Lease.leaseRevoke, RPC.Lease.leaseKeepAlive, RPC.Lease.leaseTimeToLive,
             RPC.Auth.authenticate, RPC.Auth.authStatus, RPC.Cluster.memberList, RPC.Maintenance.status, RPC.Maintenance.alarm,
-            RPC.Health.check, RPC.Health.watch,
+            RPC.Health.check, RPC.Health.watch, RPC.KV.compact, RPC.Lock.lock, RPC.Lock.unlock,
+            RPC.Election.campaign, RPC.Election.proclaim, RPC.Election.leader, RPC.Election.observe, RPC.Election.resign,
         ].map(\.path))
 
     static func refusal(_ what: String) -> GRPCStatus {
@@ -36,8 +38,22 @@ struct ProxyNamespace {
         case RPC.KV.deleteRange.path: inside(try DeleteRangeRequest(decoding: message)).encoded()
         case RPC.KV.txn.path: inside(try TxnRequest(decoding: message)).encoded()
         case RPC.Watch.watch.path: inside(try WatchRequest(decoding: message)).encoded()
+        case RPC.Lock.lock.path: try changed(LockRequest.self, message) { $0.name = prefix + $0.name }
+        case RPC.Lock.unlock.path: try changed(UnlockRequest.self, message) { $0.key = inside($0.key, []).key }
+        case RPC.Election.campaign.path: try changed(CampaignRequest.self, message) { $0.name = prefix + $0.name }
+        case RPC.Election.leader.path, RPC.Election.observe.path: try changed(LeaderRequest.self, message) { $0.name = prefix + $0.name }
+        case RPC.Election.proclaim.path: try changed(ProclaimRequest.self, message) { $0.leader = $0.leader.map(inside) }
+        case RPC.Election.resign.path: try changed(ResignRequest.self, message) { $0.leader = $0.leader.map(inside) }
         default: nil
         }
+    }
+
+    private func changed<Message: WireMessage>(
+        _ type: Message.Type, _ bytes: RawSpan, _ change: (inout Message) -> Void
+    ) throws(WireError) -> [UInt8] {
+        var message = try Message(decoding: bytes)
+        change(&message)
+        return message.encoded()
     }
 
     /// The response to send to the client.
@@ -62,6 +78,10 @@ struct ProxyNamespace {
             var answer = try LeaseTimeToLiveResponse(decoding: message)
             answer.keys = answer.keys.filter { $0.starts(with: prefix) }.map { Array($0.dropFirst(prefix.count)) }
             return answer.encoded()
+        case RPC.Lock.lock.path: return try changed(LockResponse.self, message) { $0.key = Array($0.key.dropFirst(prefix.count)) }
+        case RPC.Election.campaign.path: return try changed(CampaignResponse.self, message) { $0.leader = $0.leader.map(outside) }
+        case RPC.Election.leader.path, RPC.Election.observe.path:
+            return try changed(LeaderResponse.self, message) { $0.kv = $0.kv.map(outside) }
         default: return nil
         }
     }
@@ -88,6 +108,10 @@ struct ProxyNamespace {
         var range = range
         (range.key, range.rangeEnd) = inside(range.key, range.rangeEnd)
         return range
+    }
+
+    private func inside(_ leader: LeaderKey) -> LeaderKey {
+        LeaderKey(name: prefix + leader.name, key: inside(leader.key, []).key, rev: leader.rev, lease: leader.lease)
     }
 
     private func inside(_ put: PutRequest) -> PutRequest {
@@ -131,6 +155,11 @@ struct ProxyNamespace {
     }
 
     // MARK: Outside
+
+    private func outside(_ leader: LeaderKey) -> LeaderKey {
+        let (name, key) = (leader.name.dropFirst(prefix.count), leader.key.dropFirst(prefix.count))
+        return LeaderKey(name: Array(name), key: Array(key), rev: leader.rev, lease: leader.lease)
+    }
 
     private func outside(_ pair: Wire.KeyValue) -> Wire.KeyValue {
         var pair = pair
