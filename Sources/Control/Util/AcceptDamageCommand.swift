@@ -5,6 +5,7 @@ import Flags
 import Foundations
 import LMDBStore
 import MVCC
+import State
 import Telemetry
 
 enum AcceptDamageCommand {
@@ -36,14 +37,14 @@ enum AcceptDamageCommand {
     private static func describe(_ revisions: [Bytes], _ directory: CoveyDirectory) throws(CtlFailure) -> [String] {
         let store = try directory.store()
         let view = store.view()
-        var lines: [String] = []
+        var (lines, check) = ([String](), RecordCheck())
         for revision in revisions {
             var problem: String? = "revision \(Hexadecimal.encode(revision)) cannot be found"
             view.scan(.key, from: revision, to: revision + [0]) { key, value in
-                problem = RecordCheck.wrong(.key, key, value)
+                problem = check.wrong(.key, key, value)
                 if let number = RevisionKey.decode(key)?.revision, let pair = StoredKeyValue(value) {
                     lines.append(
-                        "revision \(RecordCheck.shown(number)) is damaged: key \(AccessKeyText.text(Bytes(value.extracting(pair.key))))")
+                        "revision \(number) is damaged: key \(AccessKeyText.text(Bytes(value.extracting(pair.key))))")
                 }
                 return false
             }
