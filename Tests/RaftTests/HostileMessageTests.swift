@@ -34,7 +34,8 @@ struct HostileMessageTests {
             node.step(Message(.appendResponse, to: ids[0], from: ids[1], term: node.term, index: node.lastIndex + 5))
             #expect(node.lastRejection == .acknowledgesUnknownEntry)
         }
-        #expect(cluster.leader == ids[0])
+        cluster.with(ids[1]) { $0.readIndex([1]) }
+        #expect(cluster.leader == ids[0] && cluster.readsAnswered(by: ids[1]) == 0, "the diverged member gets no reads confirmed")
     }
 
     @Test func `a member does not follow a leader that lacks committed entries`() {
@@ -50,6 +51,17 @@ struct HostileMessageTests {
         // If the first message was forged, the real leader's next append ends the distrust.
         node.step(Message(.append, to: ids[0], from: ids[1], term: 3, logTerm: 2, index: 3, entries: [Entry(term: 3, index: 4)]))
         #expect(node.leader == ids[1] && node.lastIndex == 4)
+    }
+
+    @Test func `a second leader of the same term is recognized by its entries`() {
+        var restart = RaftNode.Restart()
+        restart.hardState = HardState(term: 2, vote: ids[0], commit: 2)
+        restart.entries = [Entry(term: 2, index: 1), Entry(term: 2, index: 2, data: [1])]
+        restart.confState = ConfState(voters: ids)
+        var node = RaftNode(settings: Settings(id: ids[0]), seed: 1, restart: restart)
+        node.step(Message(.append, to: ids[0], from: ids[1], term: 2, logTerm: 2, index: 1, entries: [Entry(term: 2, index: 2, data: [2])]))
+        let responses = sent(by: &node)
+        #expect(responses.isEmpty && node.lastRejection == .contradictsCommitted)
     }
 
     @Test func `random messages trip no invariant in any role`() throws {

@@ -23,6 +23,9 @@ struct Progress {
     private(set) var state = State.probe
     /// Whether the member was heard from since the last check of the quorum.
     var isRecentlyActive = false
+    /// The member has committed entries that this leader lacks. It is ignored for the rest of the term: once the leader's log has
+    /// grown, its acknowledgements would look valid.
+    var hasDiverged = false
     /// An append must be sent even if it is empty, to find out where the logs agree.
     var owesProbe = false
     /// The commit index that the member was last told.
@@ -51,6 +54,7 @@ struct Progress {
         self.next = next
         change(to: .probe)
         isRecentlyActive = false
+        hasDiverged = false
         owesProbe = false
         sentCommit = 0
     }

@@ -114,7 +114,10 @@ extension RaftNode {
             if peers[slot].rejected(message.index, retry: retry) { appendsDue = true }
             return
         }
-        guard message.index <= log.lastIndex else { return reject(.acknowledgesUnknownEntry) }
+        guard message.index <= log.lastIndex else {
+            peers[slot].hasDiverged = true
+            return reject(.acknowledgesUnknownEntry)
+        }
         if peers[slot].accepted(message.index) { advanceCommit() }
         appendsDue = true
         completeTransferIfCaughtUp(slot)

@@ -5,6 +5,9 @@ import Foundations
 extension RaftNode {
     package mutating func step(_ message: Message) {
         guard isWellFormed(message) else { return reject(.malformed) }
+        if role == .leader, message.term <= term, let slot = slot(of: message.from), peers[slot].hasDiverged {
+            return reject(.acknowledgesUnknownEntry)
+        }
         switch message.kind {
         case .propose: return receiveProposal(message)
         case .readIndex: return receiveReadRequest(message)

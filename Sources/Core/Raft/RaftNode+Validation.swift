@@ -48,10 +48,14 @@ extension RaftNode {
 
     /// Whether an append names an entry that differs from the committed one at its index.
     func contradictsCommitted(_ message: Message) -> Bool {
-        func differs(_ index: LogIndex, _ term: Term) -> Bool { log.term(at: index).map { $0 != term } ?? false }
         guard message.kind == .append, message.index <= log.committed else { return false }
         // A leader names term 0 for an entry that it has compacted.
-        if message.logTerm > 0, differs(message.index, message.logTerm) { return true }
-        return message.entries.prefix { $0.index <= log.committed }.contains { differs($0.index, $0.term) }
+        if message.logTerm > 0, let term = log.term(at: message.index), term != message.logTerm { return true }
+        return message.entries.prefix { $0.index <= log.committed }.contains { theirs in
+            guard let own = entry(at: theirs.index) else { return false }
+            // A majority that was rolled back can elect a second leader for the same term, so equal terms prove nothing. The entries
+            // of term 1 are exempt: each member creates them itself, and releases encode them differently.
+            return own.term != theirs.term || (own.term > 1 && (own.data ?? []) != (theirs.data ?? []))
+        }
     }
 }
