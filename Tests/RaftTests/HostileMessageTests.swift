@@ -28,6 +28,14 @@ struct HostileMessageTests {
         for id in ids { #expect(cluster.texts(of: id) == ["a", "b"]) }
     }
 
+    @Test func `a sender that is no member cannot stop the members from voting`() {
+        let cluster = cluster()
+        let term = cluster.term(of: ids[0]) + 1
+        for id in ids { cluster.with(id) { $0.step(Message(.heartbeat, to: id, from: MemberID(77), term: term, commit: 1 << 40)) } }
+        for _ in 0..<100 { cluster.tick() }
+        #expect(cluster.leader != nil)
+    }
+
     @Test func `a leader survives the acknowledgement of an entry that it lacks`() {
         let cluster = cluster()
         cluster.with(ids[0]) { node in
