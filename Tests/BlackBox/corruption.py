@@ -193,6 +193,7 @@ def the_majority_decides_at_start(stage):
         expect(node.stop() in (0, -15), "%s stops" % node.name)
     damage(c[1], b"the value 07", b"the vxlue 07")
     c[1].start()
+    until("alone, it cannot compare", lambda: "cannot compare with a majority yet" in c[1].log().rsplit("----", 1)[1])
     c[2].start()
     until("one against one decides nothing", lambda: all("no majority agrees yet" in n.log() for n in (c[1], c[2])))
     c[3].start()

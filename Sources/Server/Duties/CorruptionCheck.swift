@@ -28,10 +28,8 @@ package final class CorruptionCheck {
     /// Lines that operators should see.
     static let mismatch = "Detected compaction hash mismatch"
     static let skipped = "Skipped peer's hash"
-    static let undecided = "members have different data and no majority agrees yet; not serving until the other members respond"
-    static let unchecked = "initial corruption check found no difference, but could not compare with a majority"
-    /// Other members may still be starting or catching up. Some can never be compared, so the wait is bounded.
-    private static let initialAttemptsMax = 4
+    static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
+    static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
     private static let inconsistent = "found data inconsistency with peers"
 
     private unowned let api: ClientAPI
@@ -39,7 +37,8 @@ package final class CorruptionCheck {
     private var underWay: Set<Occasion> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
     private var checkedRevision: Int64 = 0
-    private var initialAttempts = 0
+    private var initialRetries = 0
+    private var servesUnchecked = false
     private var hasSeenMismatch = false
 
     package init(_ api: ClientAPI, report: @escaping (String, [(String, String)]) -> Void) {
@@ -69,7 +68,8 @@ package final class CorruptionCheck {
 
     // MARK: Before serving
 
-    /// Returns why this member must not serve; nil when its data is that of the majority, or no other member has different data.
+    /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
+    /// first, the member serves and the check goes on, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
         report("starting initial corruption check", [("timeout", "7s")])
         attemptInitial(done)
@@ -77,30 +77,43 @@ package final class CorruptionCheck {
 
     private func attemptInitial(_ done: @escaping (String?) -> Void) {
         guard !member.isStopped else { return }
-        func retry() {
-            member.loop.schedule(after: member.settings.electionTimeout / 2) { [weak self] in self?.attemptInitial(done) }
-        }
         api.hash(0) { [self] own in
             // A compaction or a snapshot has interrupted the hashing.
-            guard case .success(let own) = own else { return retry() }
+            guard case .success(let own) = own else { return retryInitial(done) }
             ask(at: own.revision) { [self] answers in
                 let rule = rule(own, answers)
                 reportFirstMismatch(rule, at: own.revision)
-                initialAttempts += 1
                 switch rule.verdict {
                 case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
                 case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
-                // After a mismatch only a majority ends the wait, because the member that differed may just have gone away.
-                case _ where !rule.hasMajority && (hasSeenMismatch || initialAttempts < Self.initialAttemptsMax): retry()
                 case _ where !rule.hasMajority:
-                    report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
-                    done(nil)
+                    // A member must be able to serve local calls without a quorum, unless it has a reason for doubt.
+                    if !hasSeenMismatch, !servesUnchecked {
+                        servesUnchecked = true
+                        report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
+                        done(nil)
+                    }
+                    retryInitial(done)
                 default:
                     report("initial corruption checking passed; no corruption", [])
                     done(nil)
                 }
             }
         }
+    }
+
+    /// Hashing reads the whole store, so the attempts get rarer. They wait for a leader, and come sooner when another member connects.
+    private func retryInitial(_ done: @escaping (String?) -> Void) {
+        func connected() -> Int { others.count { member.transport?.activeSince($0.id) != nil } }
+        let (before, due) = (connected(), member.loop.now + member.settings.heartbeat << UInt64(min(initialRetries, 13)))
+        initialRetries += 1
+        func poll() {
+            member.loop.schedule(after: member.settings.heartbeat) { [weak self] in
+                guard let self, !member.isStopped else { return }
+                if member.hasLeader, member.loop.now >= due || connected() > before { attemptInitial(done) } else { poll() }
+            }
+        }
+        poll()
     }
 
     private func reportFirstMismatch(_ rule: CompactionHashRule, at revision: Int64) {
