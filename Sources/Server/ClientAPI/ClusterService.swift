@@ -10,13 +10,8 @@ import Wire
 
 extension ClientAPI {
     func addCluster() {
-        add("/etcdserverpb.Cluster/MemberList", for: .user, MemberListRequest.self) {
-            [unowned self] (_, request, reply) throws(GRPCStatus) in
-            guard request.linearizable else { return answer(reply, memberListResponse()) }
-            member.linearizable { [unowned self] failure in
-                if let failure { return member.respond(reply, .failure(failure)) }
-                answer(reply, memberListResponse())
-            }
+        add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
+            listMembers(caller, message, reply, isSettled: member.readsAtOnce)
         }
         add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
@@ -73,6 +68,14 @@ extension ClientAPI {
                         return response.encoded()
                     })
             }
+        }
+    }
+
+    private func listMembers(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool) {
+        failing(reply) { () throws(GRPCStatus) in
+            try state.auth.checkUser(try identify(caller))
+            guard try decode(MemberListRequest.self, message).linearizable, !isSettled else { return answer(reply, memberListResponse()) }
+            later(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
         }
     }
 
