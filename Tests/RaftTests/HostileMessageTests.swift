@@ -68,6 +68,7 @@ struct HostileMessageTests {
         restart.confState = ConfState(voters: ids)
         var node = RaftNode(settings: Settings(id: ids[0]), seed: 1, restart: restart)
         node.step(Message(.append, to: ids[0], from: ids[1], term: 2, logTerm: 2, index: 1, entries: [Entry(term: 2, index: 2, data: [2])]))
+        node.campaign()
         let responses = sent(by: &node)
         #expect(responses.isEmpty && node.lastRejection == .contradictsCommitted)
     }

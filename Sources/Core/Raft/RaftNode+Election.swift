@@ -16,7 +16,7 @@ extension RaftNode {
     /// committed change to apply.
     var mayCampaign: Bool {
         role != .leader && confState.isVoter(id) && silentAfter == nil && !waitsToStand && installing == nil && snapshotToWrite == nil
-            && !log.containsConfChange(after: log.applied, through: log.committed)
+            && !hasDiverged && !log.containsConfChange(after: log.applied, through: log.committed)
     }
 
     /// Starts a campaign now, as after a timeout. For tests, and for drivers that know more than the clock.

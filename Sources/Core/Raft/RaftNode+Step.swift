@@ -124,11 +124,14 @@ extension RaftNode {
     /// Following a leader with another history would mix the two. The member keeps its data and has no leader instead, until an append
     /// proves that the leader has all that is committed here, or a snapshot replaces it.
     private mutating func mayFollow(_ message: Message) -> Bool {
-        if contradictsCommitted(message) { divergedTerm = term }
-        guard divergedTerm == term else { return true }
+        if contradictsCommitted(message) {
+            if confState.contains(message.from) { hasDiverged = true }
+            return false
+        }
+        guard hasDiverged else { return true }
         let agrees = message.kind == .append && message.index >= log.committed && log.matches(index: message.index, term: message.logTerm)
-        if agrees || message.snapshot?.metadata.index ?? 0 > log.committed { divergedTerm = nil }
-        return divergedTerm == nil
+        if agrees || message.snapshot?.metadata.index ?? 0 > log.committed { hasDiverged = false }
+        return !hasDiverged
     }
 
     // MARK: - Sending

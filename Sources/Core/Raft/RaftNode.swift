@@ -132,8 +132,9 @@ package struct RaftNode: ~Copyable {
     /// How many messages were ignored because they break the protocol, and why the last one was.
     package internal(set) var rejections = 0
     package internal(set) var lastRejection = Rejection.malformed
-    /// The term of a leader whose log contradicts committed entries. This member does not follow it.
-    var divergedTerm: Term?
+    /// Set when a leader's log contradicts committed entries. This member does not follow it, and does not campaign:
+    /// the others would take its history for theirs.
+    var hasDiverged = false
 
     /// While this is set, no committed entries are returned.
     package var isApplyPaused = false
