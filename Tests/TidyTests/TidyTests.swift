@@ -112,6 +112,11 @@ private func imports(_ line: Substring) -> String? {
         #expect(mixed.map(\.path) == [])
     }
 
+    /// Swift converts the closure on the way in and out of each `withLock`, and stores the converted one: a leak at every access.
+    @Test func `no closure is the value of a mutex`() {
+        #expect(offenders("Sources") { $0.contains("Mutex<(") && $0.contains("->") || $0.contains("Mutex<@") } == [])
+    }
+
     @Test func `no leftover markers`() {
         let markers = ["TO" + "DO", "FIX" + "ME", "XX" + "X:", "HA" + "CK:"]
         let found = ["Sources", "Tests"].flatMap { offenders($0, having: markers) }

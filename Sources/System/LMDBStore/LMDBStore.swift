@@ -105,7 +105,7 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
     package func observeCommits(_ observer: @escaping @Sendable (UInt64) -> Void) {
-        committer.commitObserver.withLock { $0 = observer }
+        committer.commitObserver.withLock { $0.observe = observer }
     }
 
     /// Blocks until everything submitted so far is committed or has failed.
@@ -221,6 +221,11 @@ private final class SpentMemory: Sendable {
     init(_ memory: consuming LargeMemory) { self.memory = Mutex(memory) }
 }
 
+/// A closure must not be the value of a mutex itself: each `withLock` would wrap it in further thunks, which are never freed.
+private struct CommitObserver {
+    var observe: (@Sendable (UInt64) -> Void)?
+}
+
 /// The store's thread.
 private final class Committer: Sendable {
     /// Replaced by a defragmentation. Readers that began earlier keep the previous one.
@@ -237,7 +242,7 @@ private final class Committer: Sendable {
     /// The map can only grow while nobody reads.
     let waitsForReaders = Atomic<Bool>(false)
     let failure = Mutex<StoreError?>(nil)
-    let commitObserver = Mutex<(@Sendable (UInt64) -> Void)?>(nil)
+    let commitObserver = Mutex(CommitObserver())
     let options: StoreOptions
     private let completion: LMDBStore.Completion
 
@@ -425,7 +430,7 @@ private final class Committer: Sendable {
         let code = unsafe mdb_txn_commit(txn)
         if code == MDB_SUCCESS {
             let took = Clock.monotonic() - start
-            commitObserver.withLock { $0 }?(took)
+            commitObserver.withLock { $0 }.observe?(took)
             used.store(size, ordering: .relaxed)
             if case .fail(let errno) = Failpoint.storeCommitted.hit() { return errno }
         }
