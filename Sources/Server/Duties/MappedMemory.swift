@@ -1,5 +1,5 @@
 // Returns memory that the member no longer needs. Once it serves, most of its program never runs again, and pages of the store that
-// were read some time ago can be left to the system's cache.
+// were read some time ago can be left to the system's cache. Free parts of the heap would otherwise add up as it fragments.
 
 import Foundations
 import LMDBStore
@@ -10,7 +10,11 @@ final class MappedMemory {
     /// Smaller amounts are left alone, because every 64 KiB that is needed again costs a page fault.
     private static let bytesMost = 32 << 20
 
+    /// The allocator is locked while the heap is trimmed, so that is done only in every so many intervals.
+    private static let intervalsPerTrim = 3
+
     private unowned let member: Member
+    private var intervals = 0
 
     /// Created when the member begins to serve.
     init(_ member: Member) {
@@ -28,6 +32,8 @@ final class MappedMemory {
             guard let self, !member.isStopped else { return }
             once()
             if OwnProcess.bytes(.files) ?? 0 > Self.bytesMost { member.store.letGoOfPages() }
+            intervals += 1
+            if intervals % Self.intervalsPerTrim == 0 { member.transfers.run(member.loop, OwnProcess.releaseFreeHeap) {} }
             schedule()
         }
     }

@@ -1,5 +1,6 @@
 // Facts about this process from /proc.
 
+import CLinux
 import Glibc
 
 package enum OwnProcess {
@@ -30,4 +31,7 @@ package enum OwnProcess {
             bytes += buffer[..<count]
         }
     }
+
+    /// Returns free pages in the middle of the heap to the kernel. By itself the allocator returns only those at its end.
+    @Sendable package static func releaseFreeHeap() { malloc_trim(0) }
 }

@@ -3,6 +3,7 @@
 #ifndef COVEY_CLINUX_H
 #define COVEY_CLINUX_H
 
+#include <malloc.h>
 #include <stdint.h>
 #include <sys/epoll.h>
 #include <sys/eventfd.h>
