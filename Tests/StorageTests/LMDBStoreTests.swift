@@ -38,6 +38,24 @@ import Testing
         #expect(store.committedBatch == 0)
     }
 
+    @Test func `the stack of the store's thread does not grow with each commit`() throws {
+        let store = try made()
+        let addresses = Mutex<Set<UInt>>([])
+        store.observeCommits { took in
+            var local = took
+            let address = withUnsafeMutablePointer(to: &local) { UInt(bitPattern: $0) }
+            addresses.withLock { _ = $0.insert(address) }
+        }
+        for number in UInt64(1)...5 {
+            var batch = StoreBatch(number: number)
+            batch.put(.key, bytes("a"), bytes("\(number)"))
+            store.submit(batch)
+            store.waitUntilCommitted()
+        }
+        let count = addresses.withLock { $0.count }
+        #expect(count == 1)
+    }
+
     @Test func `a view sees what was committed when it was taken`() throws {
         let store = try made()
         var batch = StoreBatch(number: 1)

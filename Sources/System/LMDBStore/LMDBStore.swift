@@ -221,7 +221,8 @@ private final class SpentMemory: Sendable {
     init(_ memory: consuming LargeMemory) { self.memory = Mutex(memory) }
 }
 
-/// A closure must not be the value of a mutex itself: each `withLock` would wrap it in further thunks, which are never freed.
+/// A closure must not be the value of a mutex itself: each `withLock` would wrap it in further thunks, until calling it overflows
+/// the stack.
 private struct CommitObserver {
     var observe: (@Sendable (UInt64) -> Void)?
 }
