@@ -240,6 +240,10 @@ def nothing_escapes_a_namespace(stage):
         expect(outcome("Lease/LeaseRevoke", ID=3) == "NOT_FOUND", "an unknown lease is not found")
         check_locks_and_elections(node, channel, methods)
         channel.close()
+        for path, status in (("/metrics", 403), ("/proxy/metrics", 200)):
+            with contextlib.closing(http.client.HTTPConnection(node.host, PROXY_PORT, timeout=30)) as connection:
+                connection.request("GET", path)
+                expect(connection.getresponse().status == status, "%s does not respond with %d" % (path, status))
     return "%d methods are refused" % len(others)
 
 

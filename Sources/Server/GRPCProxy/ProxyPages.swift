@@ -47,7 +47,10 @@ final class ProxyPages {
                 if let reason { return answer(Self.health(reason)) }
                 Self.watches(own) { answer(Self.health($0)) }
             }
-        case "/metrics": relay(answer)
+        case "/metrics":
+            // A member's metrics name the key prefixes of all tenants.
+            guard proxy.namespace == nil else { return answer(.text(403, "a proxy with --namespace serves only /proxy/metrics")) }
+            relay(answer)
         case "/proxy/metrics": answer(Self.metrics(metrics.page()))
         default: answer(.notFound)
         }
