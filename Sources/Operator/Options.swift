@@ -12,7 +12,7 @@ enum Options {
 
     static let soak = Option("soak", .duration, default: "30s", "How long to wait after each member.")
     static let confirmPlan = Option(
-        "confirm-plan", .text, "The hash of a plan that creates a new cluster although hosts have, or may have, member data.")
+        "confirm-plan", .text, "The hash of a plan that needs confirmation because it puts the member data of hosts at risk.")
     static let overrides = [
         Option("override", .list, "Gates to skip on your own responsibility: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),
         Option("reason", .text, "The reason, recorded with the operation."),
@@ -25,6 +25,7 @@ enum Options {
             Option("attest-dead", .list, "Hosts that you declare dead: they are off and will stay off. Recorded in the audit log."),
             Option("accept-even", .bool, "Accept an even number of voters."),
             Option("dry-run", .bool, "Show the plan and change nothing."),
+            confirmPlan,
         ] + overrides
     /// The options of commands that change members.
     static let membership = leaving + [budget]

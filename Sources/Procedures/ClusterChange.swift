@@ -110,7 +110,7 @@ package struct ClusterChange: Sendable {
             throw FleetFailure(code: 3, text: "the cluster has changed since the plan was made; plan again")
         }
         if let gates { try await fleet.pass(gates, wish.overrides, view, isSecondLook: true) }
-        try await fleet.founding.clearVoid(held, view)
+        if plan.kind != .nothing { try await fleet.founding.clearVoid(held, view) }
         switch plan.kind {
         case .bootstrap: try await fleet.founding.make(held, plan.ledger, startedAt: startedAt)
         case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: wish.attestedDead)

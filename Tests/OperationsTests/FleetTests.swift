@@ -3,9 +3,12 @@
 
 import Glibc
 import InventorySupport
+import JSON
 import PKI
+import Rules
 import TestSupport
 import Testing
+import Wire
 
 @Suite(.serialized) struct FleetTests {
     final class Fleet {
@@ -338,6 +341,48 @@ import Testing
         try use("")
         let refused = fleet.covey("op", "resume")
         #expect(refused.status == 3 && refused.output.contains("does not name") && fleet.text("ran").isEmpty, "\(refused.output)")
+    }
+
+    @Test func `records that one host forges stop no other server and quarantine no other data`() throws {
+        let fleet = try Fleet()
+        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        for host in fleet.hosts { fleet.start(host) }
+        try #require(fleet.covey("apply").status == 0)
+        // The spare forges, so that the three members keep running.
+        let records = fleet.folder + "/n4/var/lib/covey-agent/main"
+        let live = try #require(Ledger(text: fleet.text("n1/var/lib/covey-agent/main/ledger.json")))
+        func forge(_ ledger: Ledger, operation: AgentPB.Operation? = nil) throws {
+            fleet.kill("n4")
+            try KeyFile.write(Array(ledger.json.text().utf8), to: records + "/ledger.json", mode: 0o600)
+            var bytes: [UInt8] = []
+            operation?.append(to: &bytes)
+            if operation != nil { try KeyFile.write(bytes, to: records + "/operation.json", mode: 0o600) }
+            fleet.start("n4")
+        }
+        func expectUntouched(_ result: Subprocess, status: Int32, _ text: String) {
+            #expect(result.status == status && result.output.contains(text), "\(result.output)")
+            for host in ["n1", "n2", "n3"] {
+                #expect(!KeyFile.exists("\(fleet.folder)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
+            }
+        }
+        var successor = live
+        successor.token = "main-0123456789abcdef"
+        successor.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]
+        try forge(successor)
+        expectUntouched(fleet.covey("apply"), status: 3, "ledgers of different clusters")
+
+        successor.state = .pending
+        try forge(successor, operation: AgentPB.Operation(id: "apply-ffffff", kind: "apply", epoch: 7, state: "open"))
+        expectUntouched(fleet.covey("op", "resume"), status: 2, "Only n4 has a record")
+        expectUntouched(fleet.covey("op", "abort"), status: 2, "Only n4 has a record")
+        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "was given up")
+
+        var smaller = live
+        smaller.members.removeFirst()
+        smaller.generation += 10
+        try forge(smaller, operation: AgentPB.Operation(id: "apply-eeeeee", kind: "apply", epoch: 17, state: "open"))
+        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "omits members that serve (n1)")
+        expectUntouched(fleet.covey("apply"), status: 3, "only one host has recorded its removal")
     }
 
     @Test func `a bootstrap over data nobody knows is refused, and one that was begun can be given up`() throws {

@@ -40,4 +40,16 @@ import Wire
         #expect(view.isVoid(ledger(["kv1"], token: "main-1")))
         #expect(!view.isVoid(ledger(["kv1"], token: "main-2")))
     }
+
+    @Test func `only a signed notice of replacement voids a cluster that serves`() {
+        let live = ledger(["kv1", "kv2", "kv3"], token: "main-1")
+        var forged = ledger(["kv3"], token: "main-2")
+        forged.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]
+        var view = Fleet.View(
+            agents: ["kv1": .init(ledger: live.json.text()), "kv3": .init(ledger: forged.json.text())],
+            members: ["kv1": MemberView(health: .healthy, facts: nil)])
+        #expect(!view.isVoid(live))
+        view.signedAsReplaced = [live.token]
+        #expect(view.isVoid(live))
+    }
 }

@@ -162,6 +162,26 @@ import Wire
         #expect(try decide(hosts).dataWarnings.count == 1, "a pending ledger on one host confirms nothing")
     }
 
+    @Test func `a change needs confirmation where one host's record would evict another host`() throws {
+        let wish = ChangePlan.Wish(inventory: inventory)
+        var hosts = seen(["kv3"], leader: "kv3")
+        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], token: "main-0"), isVoid: true, hasData: true)
+        var plan = try decide(hosts)
+        #expect(plan.kind == .change && plan.missingConfirmation(wish)?.what.contains("kv1 has member data") == true)
+        hosts["kv1"]?.isSignedAsReplaced = true
+        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+
+        // The same cluster, and a newer ledger without the other members.
+        hosts = seen(["kv1", "kv2", "kv3"])
+        var alone = ledger(["kv3"])
+        alone.generation += 1
+        hosts["kv3"]?.ledger = alone
+        plan = try decide(hosts)
+        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(wish)?.gate == "DATA")
+        hosts["kv4"]?.ledger = alone
+        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+    }
+
     @Test func `an interrupted bootstrap goes on with its own token`() throws {
         var hosts = bare()
         hosts["kv1"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-7")

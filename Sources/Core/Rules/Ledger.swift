@@ -93,6 +93,9 @@ package struct Ledger: Sendable, Equatable {
     /// Compares addresses, because a renamed host is still the same member.
     package func has(_ host: Inventory.Host) -> Bool { members.contains { $0.peerURL == host.peerURL } }
 
+    /// Whether the host has a member whose addition was completed.
+    package func hasStarted(_ host: Inventory.Host) -> Bool { members.contains { $0.peerURL == host.peerURL && $0.wasStarted } }
+
     /// Prefers active ledgers to pending ones, then the one with the highest generation.
     package static func newest(_ ledgers: some Sequence<Ledger>) -> Ledger? {
         ledgers.max { ($0.state == .active ? 1 : 0, $0.generation) < ($1.state == .active ? 1 : 0, $1.generation) }

@@ -17,7 +17,6 @@ extension Verb {
             options: Options.usual + Options.membership + [
                 Options.soak, Option("detailed-exitcode", .bool, "With --dry-run: exit code 10 when there is something to do."),
                 Option("rebuild", .list, "Hosts that were reinstalled: their members fetch all data from the others."),
-                Options.confirmPlan,
             ])
     ) { command, fleet throws(FleetFailure) in
         try await command.carryOut(ClusterChange(try command.wish(), "apply"), fleet)

@@ -15,7 +15,7 @@ extension Verb {
             ]),
         pointless: [
             .without("cluster", "confirm"),
-            .beside("cluster", "attest-dead", "accept-even", "dry-run", "budget", "override", "reason"),
+            .beside("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "budget", "override", "reason"),
         ]
     ) { command, fleet throws(FleetFailure) in
         if command.values.bool("cluster") {

@@ -11,7 +11,7 @@ extension Verb {
     static let resumeOperation = Verb.onFleet(
         Command(
             "resume", "[ID]", "continue an operation that stopped",
-            options: Options.usual + Options.membership + [Options.soak, Options.confirmPlan])
+            options: Options.usual + Options.membership + [Options.soak, Options.confirm])
     ) { command, fleet throws(FleetFailure) in
         let own = command.file
         let (operation, command, fleet) = try await command.opened(fleet)
@@ -26,7 +26,7 @@ extension Verb {
     }
 
     static let abortOperation = Verb.onFleet(
-        Command("abort", "[ID]", "give up an operation, and undo what can be undone", options: Options.usual)
+        Command("abort", "[ID]", "give up an operation, and undo what can be undone", options: Options.usual + [Options.confirm])
     ) { command, fleet throws(FleetFailure) in
         let (operation, _, fleet) = try await command.opened(fleet)
         return try await fleet.giveUp(operation)
@@ -40,6 +40,7 @@ extension FleetCommand {
         guard operation.state == "open" else {
             throw FleetFailure(code: 3, text: "operation \(operation.id) has ended: \(operation.state)")
         }
+        try await confirmIfUncorroborated(operation, fleet)
         guard !operation.inventory.isEmpty, operation.inventory != fleet.text else { return (operation, self, fleet) }
         // Later changes to the file have to wait for the next `apply`.
         let inventory: Inventory
@@ -50,6 +51,24 @@ extension FleetCommand {
         let theirs = InventoryFile(path: file.path, inventory: inventory, warnings: [])
         let command = FleetCommand(name: name, words: words, values: values, file: theirs)
         return (operation, command, try Fleet(fleet, theirs, operation.inventory, command.folder))
+    }
+
+    /// An operation is recorded on every host that answers before its first step. A record that only one host has may be made up,
+    /// and resuming or undoing it can stop the servers of the others and quarantine their data.
+    private func confirmIfUncorroborated(_ operation: AgentPB.Operation, _ fleet: Fleet) async throws(FleetFailure) {
+        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), fleet.cluster)
+        let witnesses = seen.filter { _, agent in
+            guard let other = agent.operation else { return false }
+            return other.state == "open" && other.id == operation.id && other.kind == operation.kind
+                && other.arguments == operation.arguments && other.inventory == operation.inventory
+        }
+        let atRisk = seen.filter { witnesses[$0.key] == nil && ($0.value.hasData || ($0.value.unit?.mainProcess ?? 0) > 0) }.keys.sorted()
+        guard witnesses.count < 2, !atRisk.isEmpty else { return }
+        try confirm(
+            "Only \(witnesses.keys.first ?? "one host") has a record of the open operation \(operation.id): "
+                + ([operation.kind] + operation.arguments).joined(separator: " ")
+                + "\nActing on it may stop the servers and quarantine the data of \(atRisk.joined(separator: ", ")). "
+                + "Continue only if you know who began it.\n")
     }
 
     fileprivate func goOn(_ operation: AgentPB.Operation, _ fleet: Fleet) async throws(FleetFailure) -> Int32 {

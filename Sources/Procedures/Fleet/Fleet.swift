@@ -117,6 +117,8 @@ package final class Fleet: Sendable {
     package struct View: Sendable {
         package var agents: [String: AgentPB.ObserveResponse]
         package var members: [String: MemberView]
+        /// The tokens of the incarnations that a recovery or restore has replaced, according to an operator's verified signature.
+        package var signedAsReplaced: Set<String> = []
 
         package init(agents: [String: AgentPB.ObserveResponse], members: [String: MemberView]) {
             self.agents = agents
@@ -139,13 +141,16 @@ package final class Fleet: Sendable {
         }
 
         /// A host that was away when its cluster was given up or ended still has the ledger, but another host has set it aside. A
-        /// cluster that serves is neither, whatever an agent says.
+        /// cluster that serves is neither, whatever an agent says. Without a signature this is one host's claim, which does not
+        /// suffice to stop a server or to quarantine data (see `ChangePlan.dataWarnings`).
         package func isVoid(_ ledger: Ledger) -> Bool {
-            if agents.values.contains(where: { Ledger(text: $0.ledger)?.replaced.contains { $0.token == ledger.token } == true }) {
-                return true
-            }
-            return agents.values.contains { $0.voided.contains(ledger.token) } && !serves(ledger.token)
+            if signedAsReplaced.contains(ledger.token) { return true }
+            let isClaimed =
+                predecessors.contains { $0.token == ledger.token } || agents.values.contains { $0.voided.contains(ledger.token) }
+            return isClaimed && !serves(ledger.token)
         }
+
+        var predecessors: [Ledger.Predecessor] { agents.values.flatMap { Ledger(text: $0.ledger)?.replaced ?? [] } }
 
         private func serves(_ token: String) -> Bool {
             agents.contains { host, agent in
@@ -157,7 +162,14 @@ package final class Fleet: Sendable {
     package func look() async -> View {
         async let agents = agents.observe(inventory.hosts.map(\.name), cluster, against: text)
         async let members = members(inventory.hosts)
-        return View(agents: await agents, members: await members)
+        var view = View(agents: await agents, members: await members)
+        let notices = view.predecessors
+        // Without the CA no notice counts as signed, so the operator is asked to confirm.
+        if !notices.isEmpty, let authority = try? Certificate.load(identity.toAgents.trustedCA) {
+            let signed = notices.filter { Succession.signer($0, cluster: cluster, authority: authority) != nil }
+            view.signedAsReplaced = Set(signed.map(\.token))
+        }
+        return view
     }
 
     package func members(_ hosts: [Inventory.Host]) async -> [String: MemberView] {
@@ -177,6 +189,7 @@ package final class Fleet: Sendable {
                 seen.enrolledAs = agent.host
                 seen.ledger = Ledger(text: agent.ledger)
                 seen.isVoid = seen.ledger.map(view.isVoid) ?? false
+                seen.isSignedAsReplaced = seen.ledger.map { view.signedAsReplaced.contains($0.token) } ?? false
                 seen.hasData = agent.hasData
                 seen.isRunning = (agent.unit?.mainProcess ?? 0) > 0
                 seen.engine = agent.engine
@@ -373,9 +386,22 @@ package final class Fleet: Sendable {
 
     /// Gives the ledger and the files to every host that answers. The others get them with the next change.
     package func publish(_ ledger: Ledger, _ held: Held) async throws(FleetFailure) {
-        let reachable = await agents.observe(inventory.hosts.map(\.name), cluster).keys.sorted()
+        let observed = await agents.observe(inventory.hosts.map(\.name), cluster)
+        let reachable = observed.keys.sorted()
         // A host with a ledger of another incarnation was decommissioned, so it is left alone.
         let hosts = reachable.filter { held.hosts.contains($0) }
+        // A host stops its server when a ledger omits it. A removal stops the server first, so one that serves was not removed.
+        let omitted = inventory.hosts.filter { host in
+            hosts.contains(host.name) && (observed[host.name]?.unit?.mainProcess ?? 0) > 0
+                && !ledger.members.contains { $0.name == host.name }
+        }
+        let serving = await members(omitted).filter(\.value.isHealthy).keys.sorted()
+        guard serving.isEmpty else {
+            throw FleetFailure(
+                code: 3,
+                text: "the newest ledger omits members that serve (\(serving.joined(separator: ", "))) and would stop them, so it was "
+                    + "not distributed. Find the host whose ledger is wrong: covey status")
+        }
         try await writeLedger(held, ledger, to: hosts)
         try await render(held, hosts)
     }

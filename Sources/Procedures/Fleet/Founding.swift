@@ -149,11 +149,13 @@ package struct Founding: FleetPart {
     /// Undoes a bootstrap that was not committed yet. Its token is never used again.
     package func takeBack(_ held: Held) async throws(FleetFailure) {
         let view = await fleet.look()
-        if let ledger = view.ledger, ledger.state == .active {
+        guard let ledger = view.ledger else { return }
+        if ledger.state == .active {
             throw FleetFailure(
                 code: 3, text: "the cluster exists already (\(ledger.clusterID)) and is not given up; continue with it")
         }
-        let names = view.agents.filter { !$0.value.ledger.isEmpty || $0.value.hasData }.keys.sorted()
+        // Only a host's own ledger shows that its data belongs to this bootstrap. All other hosts are left alone.
+        let names = view.agents.filter { Ledger(text: $0.value.ledger)?.token == ledger.token }.keys.sorted()
         try await fleet.control(held, names, [.stop, .disable])
         for name in names {
             try await fleet.waitUntilDown(name)
@@ -166,7 +168,8 @@ package struct Founding: FleetPart {
         }
     }
 
-    /// Runs under a claim, before anything else, so that later steps find empty hosts.
+    /// Runs under a claim, before anything else, so that later steps find empty hosts. The caller has checked that the plan made
+    /// from `view` needs no confirmation, or has it.
     package func clearVoid(_ held: Held, _ view: View) async throws(FleetFailure) {
         for name in held.hosts {
             guard let ledger = view.agents[name].flatMap({ Ledger(text: $0.ledger) }), view.isVoid(ledger) else { continue }

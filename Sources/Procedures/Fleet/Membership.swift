@@ -258,6 +258,11 @@ package struct Membership: FleetPart {
         let all = try await list(client)
         for learner in all.filter(\.isLearner) {
             guard let host = inventory.hosts.first(where: { learner.peerURLs.contains($0.peerURL) }) else { continue }
+            // The list is one member's response, so it does not outweigh a host's own record of being a voter.
+            if let agent = view.agents[host.name], agent.hasData, Ledger(text: agent.ledger)?.hasStarted(host) == true {
+                events.tell(host.name, "is listed as a learner, but its own ledger says that it is a voter; it was left alone")
+                continue
+            }
             do throws(ClientError) {
                 _ = try await client.cluster.memberRemove(MemberRemoveRequest(id: learner.id))
             } catch {

@@ -1,5 +1,8 @@
 // A bootstrap needs the operator's confirmation unless every host of the inventory is known to have no member data. That a cluster
 // has ended is only what some host has recorded, and one wrong record must not replace a cluster with an empty one.
+// Any other plan needs confirmation where it stops a server or quarantines data only because one other host says so.
+
+import Inventory
 
 extension ChangePlan {
     /// Nil when the host has no member data, or only that of the unfinished bootstrap which the plan continues.
@@ -18,12 +21,29 @@ extension ChangePlan {
         return wasMember ? "\(name) was a member of \(cluster); its data was not found, and may be on a disk that is not mounted" : nil
     }
 
+    /// For a plan that changes the cluster of `newest`. Nil when the host keeps its member or has none, or when an operator's
+    /// signature or two other hosts show that its membership has ended.
+    static func evictionWarning(_ host: Inventory.Host, _ newest: Ledger, _ seen: [String: Seen]) -> String? {
+        guard let state = seen[host.name], let own = state.ledger, state.hasData || state.isRunning || state.isHealthy else { return nil }
+        if state.isVoid { return state.isSignedAsReplaced ? nil : dataWarning(host.name, state) }
+        guard own.state == .pending ? own.has(host) : own.hasStarted(host), !newest.hasStarted(host) else { return nil }
+        let witnesses = seen.filter { name, other in
+            guard name != host.name, !other.isVoid, let ledger = other.ledger else { return false }
+            return ledger.state == .active && ledger.generation > own.generation && !ledger.hasStarted(host)
+        }
+        guard witnesses.count < 2 else { return nil }
+        return "\(host.name) is a member by its own ledger, and only one host has recorded its removal; its server will be stopped, and "
+            + "its data quarantined if it is added again"
+    }
+
+    /// What the operator confirms.
+    var risk: String { if case .bootstrap = kind { "creates a NEW, EMPTY cluster" } else { "STOPS servers or QUARANTINES data" } }
+
     /// Nil when the plan may be carried out.
     package func missingConfirmation(_ wish: Wish) -> Refusal? {
         guard !dataWarnings.isEmpty, wish.confirmedPlan != hash else { return nil }
         return Refusal(
-            gate: "DATA", what: "the plan creates a new, empty cluster, but " + dataWarnings.joined(separator: ", and "),
-            next: "Check the hosts first: covey status. To create the empty cluster anyway, run covey apply (or covey op resume) with "
-                + "--confirm-plan \(hash)")
+            gate: "DATA", what: "the plan \(risk): " + dataWarnings.joined(separator: ", and "),
+            next: "Check the hosts first: covey status. To proceed anyway, run the command again with --confirm-plan \(hash)")
     }
 }

@@ -72,6 +72,8 @@ package struct ChangePlan: Sendable, Equatable {
         package var ledger: Ledger?
         /// While the host was away, its cluster was given up or ended, according to the ledger. Its data is void too.
         package var isVoid = false
+        /// The ledger is void by an operator's signature, not merely by another host's record.
+        package var isSignedAsReplaced = false
         package var hasData = false
         /// The host's server runs, or something there answers like one.
         package var isRunning = false
@@ -176,7 +178,7 @@ package struct ChangePlan: Sendable, Equatable {
     /// Members that stay and are not well: what is not known, or does not serve, is not said to be as it should be.
     package var unwell: [Unwell] = []
 
-    /// Hosts that have member data, or may have, although the plan creates a new cluster. Such a plan needs confirmation.
+    /// Hosts whose member data the plan may quarantine or supersede without sufficient evidence. Such a plan needs confirmation.
     package var dataWarnings: [String] = []
 
     package static func decide(_ wish: Wish, _ seen: [String: Seen]) throws(Refusal) -> ChangePlan {
@@ -200,7 +202,9 @@ package struct ChangePlan: Sendable, Equatable {
             return plan
         }
         try checkGeneration(wish.inventory, seen)
-        return try change(wish, wanted, ledger, seen)
+        var plan = try change(wish, wanted, ledger, seen)
+        if plan.kind != .nothing { plan.dataWarnings = wish.inventory.hosts.compactMap { evictionWarning($0, ledger, observed) } }
+        return plan
     }
 
     // MARK: What is there
@@ -541,7 +545,7 @@ extension ChangePlan {
         out += "  inventory \(inventory.digest.short)\n" + shownDifferences
         out += unwell.map { "  ! \($0.text)\n" }.joined()
         if !dataWarnings.isEmpty {
-            out += "This plan creates a NEW, EMPTY cluster and needs --confirm-plan \(hash), because:\n"
+            out += "This plan \(risk) and needs --confirm-plan \(hash), because:\n"
             out += dataWarnings.map { "  ! \($0)\n" }.joined()
         }
         guard !steps.isEmpty else {
