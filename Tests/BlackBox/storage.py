@@ -400,6 +400,18 @@ def unrelated_start_error(node):
     expect("s a directory" in log and "is full" not in log, "the error is the real one: " + log[-600:])
 
 
+def inspect_leaves_the_copy_alone(stage):
+    """`util inspect` does not hold the directory's lock, so the copy may belong to a running defragmentation."""
+    node = single(stage)
+    copy = os.path.join(node.data, "member", "store", "defrag.mdb")
+    open(copy, "w").close()
+    util(stage, "inspect", node.data)
+    expect(os.path.exists(copy), "inspect removes nothing")
+    node.kill()
+    run(node)
+    expect(not os.path.exists(copy), "the next start removes it")
+
+
 def defragmentation_on_a_full_disk(stage):
     node = single(stage, start=False)
     with mounted(node, "-t", "tmpfs", "-o", "size=200m,mode=700"):
@@ -451,7 +463,7 @@ def file_system_without_fallocate(stage):
 if __name__ == "__main__":
     scenarios = [
         large_operations_with_kills, restart_after_compaction, snapshot_install_during_defragmentation, way_out_of_nospace,
-        damaged_snapshot_is_not_restored]
+        damaged_snapshot_is_not_restored, inspect_leaves_the_copy_alone]
     if os.geteuid() == 0:
         scenarios += [defragmentation_on_a_full_disk, file_system_without_fallocate]
     else:

@@ -217,6 +217,7 @@ package enum Boot {
         let makeState = { (store: LMDBStore) throws(RestoreError) -> StateMachine in
             try StateMachine(store, settings: stateSettings, hasher: parts.hasher, signer: parts.signer, breather: breather)
         }
+        do throws(StoreError) { try LMDBStore.removeUnfinishedCopy(directory.store) } catch { throw .store(error) }
         addSums(directory, &notes)
         let (store, state) = try openState(directory, snapshot, mark, openStore, makeState, &notes)
         if let objection = owner?.objection(recovered.identity, state.membership) { throw .foreign(objection) }

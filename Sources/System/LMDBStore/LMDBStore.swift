@@ -48,9 +48,11 @@ package final class LMDBStore: OrderedStore, Sendable {
         _ path: String, _ options: StoreOptions = StoreOptions(), completion: @escaping Completion = { _, _ in }
     ) throws(StoreError) -> LMDBStore {
         let environment = try Environment(path, mapBytes: options.mapBytes, creating: false, damage: options.damage)
-        try Defragmentation.removeCopy(in: path)
         return LMDBStore(path, Committer(environment, options, completion))
     }
+
+    /// Removes what an interrupted defragmentation has left. The caller must hold the lock of the data directory.
+    package static func removeUnfinishedCopy(_ path: String) throws(StoreError) { try Defragmentation.removeCopy(in: path) }
 
     private init(_ path: String, _ committer: Committer) {
         self.path = path
