@@ -74,7 +74,7 @@ package struct FoundPairs: Sendable {
             if keysOnly { return FieldWriter.pairWithoutValue(tag, stored, &bytes) }
             FieldWriter.bytes(tag, stored, &bytes)
         }
-        invariant(missing == 0, "\(missing) revisions are in the index, so they are in the store")
+        if missing > 0 { view.failMissing("\(missing) revisions") }
     }
 }
 

@@ -240,7 +240,7 @@ package final class KeyValueStore {
         view.get(.key, each: RevisionKey.putCount, of: keys) {
             if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
         }
-        invariant(missing == 0, "\(missing) revisions are in the index, so they are in the store")
+        if missing > 0 { view.failMissing("\(missing) revisions") }
         breather.noteLookUp()
     }
 
@@ -256,7 +256,7 @@ package final class KeyValueStore {
                 body(stored)
             }
         }
-        invariant(isFound, "revision \(revision) is in the index, so it is in the store")
+        if !isFound { view.failMissing("a revision, \(revision),") }
     }
 
     /// Calls `body` for each record with from <= key < to in the order of revisions, durable or not, until it returns false.

@@ -90,9 +90,21 @@ package protocol StoreView: AnyObject {
 
     /// The number of pairs in the table.
     func count(_ table: StoreTable) -> Int
+
+    /// Tells the store's owner about damage that only the reader can recognize. A member does not return from this: it repairs its store.
+    func reportDamage(_ what: String)
 }
 
 extension StoreView {
+    package func reportDamage(_ what: String) {}
+
+    /// The index names revisions that the store lacks. No correct response is possible.
+    func failMissing(_ revisions: String) -> Never {
+        let what = "the index names \(revisions) that the store lacks"
+        reportDamage(what)
+        unreachable(what)
+    }
+
     package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
         for start in stride(from: 0, to: keys.byteCount, by: keyBytes) {
             get(table, keys.extracting(start..<start + keyBytes), body)

@@ -170,7 +170,7 @@ final class Defragmentation {
             }) {}
             walk.finish()
             if reader.hasMetDamage {
-                throw .damaged(path: source.path, what: "a record of table \(table.bucketName) does not match its checksum")
+                throw .damaged(path: source.path, what: "a record of table \(table.bucketName) is missing or does not match its checksum")
             }
             try check(code, "write", copyPath)
             if let next {
@@ -192,9 +192,9 @@ final class Defragmentation {
             try check(unsafe mdb_stat(reader.txn, source.dbi(table), &expected), "count", source.path)
             try check(unsafe mdb_stat(txn, copy.dbi(table), &copied), "count", copyPath)
             guard copied.ms_entries == expected.ms_entries else {
-                throw .damaged(
-                    path: source.path,
-                    what: "table \(table.bucketName) should have \(expected.ms_entries) records and has \(copied.ms_entries)")
+                let what = "table \(table.bucketName) should have \(expected.ms_entries) records and has \(copied.ms_entries)"
+                reader.reportDamage(what)
+                throw .damaged(path: source.path, what: what)
             }
         }
     }

@@ -134,12 +134,11 @@ package final class LMDBView: StoreView {
                 return true
             }
             return count
-        default:
-            var stat = MDB_stat()
-            reader.mustSucceed(unsafe mdb_stat(reader.txn, reader.dbi(table), &stat), "count")
-            return Int(stat.ms_entries)
+        default: return reader.entries(table)
         }
     }
+
+    package func reportDamage(_ what: String) { reader.reportDamage(what) }
 
     private func getLong(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void) {
         var value = unsafe MDB_val()
@@ -154,12 +153,23 @@ package final class LMDBView: StoreView {
 }
 
 /// Walks a table in key order, one pair per call. Lists of long keys are taken apart on the way. Call `finish` at the end.
+///
+/// A damaged page can hide records. So the walk checks the layout of the pages that it passes, and the number of records if it covers the
+/// whole table. It reports a mismatch as damage, and ends there.
 @safe final class TableWalk {
     private let reader: Reader
     private let table: StoreTable
     private let from: Bytes
     @safe private let cursor: OpaquePointer
     private var started = false
+    private var records = 0
+    /// The address of the current leaf, and the pages above it that were checked.
+    private var leaf: UInt = 0
+    private var checkedPath: [Int] = []
+    /// Only for revisions: the other tables are always walked completely.
+    private let finder: RecordFinder?
+    /// Turns an address into that of its page. Zero if the store's pages are larger than the system's, and so are not aligned.
+    private let pageMask: UInt
     private var pairs: [LongKeys.Pair] = []
     private var nextPair = 0
     /// The part of the map in which the values were since pages were last released, and their total size.
@@ -181,6 +191,8 @@ package final class LMDBView: StoreView {
         self.table = table
         self.from = from
         cursor = unsafe reader.takeCursor(table)
+        finder = table == .key ? reader.finder(table) : nil
+        pageMask = reader.pageBytes <= RecordFinder.systemPageBytes ? ~UInt(reader.pageBytes - 1) : 0
     }
 
     func finish() {
@@ -224,16 +236,23 @@ package final class LMDBView: StoreView {
         }
         var key = unsafe MDB_val()
         var value = unsafe MDB_val()
+        if !started, !checkStart() { return reportBadPage() }
         let code = started ? unsafe mdb_cursor_get(cursor, &key, &value, MDB_NEXT) : unsafe start(&key, &value)
         started = true
-        if code == MDB_NOTFOUND { return false }
+        if code == MDB_NOTFOUND {
+            if from.isEmpty { checkCount() }
+            return false
+        }
         reader.mustSucceed(code, "scan")
+        records += 1
+        let page = unsafe UInt(bitPattern: key.mv_data) & pageMask
+        if page != leaf, unsafe !enterLeaf(page, span(key)) { return reportBadPage() }
         let place = unsafe UInt(bitPattern: value.mv_data)
         unsafe touched = (min(touched.low, place), max(touched.high, place + UInt(value.mv_size)))
         unsafe walkedBytes += value.mv_size
         let found = unsafe span(key)
         if isLong || walkedBytes > TableWalk.shortBytes {
-            if leaves == nil, let finder = reader.finder(table) { leaves = LeavesAhead(finder, found) }
+            if leaves == nil, let finder = finder ?? reader.finder(table) { leaves = LeavesAhead(finder, found) }
             if unsafe value.mv_size < 2048 { leaves?.come(to: place) } else { readAhead(place) }
         }
         let content = reader.content(table, found, unsafe span(value))
@@ -243,6 +262,35 @@ package final class LMDBView: StoreView {
             return pairs.isEmpty ? next(body) : nextLong(body)
         }
         return body(found, content)
+    }
+
+    /// LMDB would skip the page of the first record if that record is hidden.
+    private func checkStart() -> Bool {
+        let start = from
+        return checkPath(to: start.rawSpan)
+    }
+
+    private func checkPath(to key: RawSpan) -> Bool {
+        guard let finder, key.byteCount >= 8 else { return true }
+        return finder.isPathConsistent(to: key, checked: &checkedPath)
+    }
+
+    /// `page`: the address of the page in the map on which LMDB has found `key`.
+    @unsafe @inline(never)
+    private func enterLeaf(_ page: UInt, _ key: RawSpan) -> Bool {
+        leaf = page
+        guard let start = unsafe UnsafeRawPointer(bitPattern: page) else { return false }
+        return PageLayout.isConsistent(unsafe RawSpan(_unsafeStart: start, byteCount: reader.pageBytes)) && checkPath(to: key)
+    }
+
+    private func reportBadPage() -> Bool {
+        reader.reportDamage("a page of table \(table.bucketName) does not list the records that it holds")
+        return false
+    }
+
+    private func checkCount() {
+        let expected = reader.entries(table)
+        if records != expected { reader.reportDamage("table \(table.bucketName) should have \(expected) records and has \(records)") }
     }
 
     @inline(never)

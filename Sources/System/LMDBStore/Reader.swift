@@ -58,6 +58,21 @@ import MVCC
             txn, main, table, pageBytes: environment.pageBytes, pageCount: environment.extentBytes() / environment.pageBytes)
     }
 
+    var pageBytes: Int { environment.pageBytes }
+
+    /// The number of records that the table should have.
+    func entries(_ table: StoreTable) -> Int {
+        var stat = MDB_stat()
+        mustSucceed(unsafe mdb_stat(txn, dbi(table), &stat), "count")
+        return Int(stat.ms_entries)
+    }
+
+    /// For damage other than a wrong checksum. Returns only if the watch does.
+    func reportDamage(_ what: String) {
+        hasMetDamage = true
+        if !isWary { damage.found(StoreDamage(path, what: what)) }
+    }
+
     func dbi(_ table: StoreTable) -> MDB_dbi { tables[Int(table.rawValue)] }
 
     func takeCursor(_ table: StoreTable) -> OpaquePointer {

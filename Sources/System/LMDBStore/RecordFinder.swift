@@ -31,7 +31,7 @@ import MVCC
     private static let firstLines = 2
     private static let linesMost = 24
     /// The map begins at a multiple of this.
-    private static let systemPageBytes = sysconf(Int32(_SC_PAGESIZE))
+    static let systemPageBytes = sysconf(Int32(_SC_PAGESIZE))
 
     private struct Search {
         var page: Int
@@ -200,6 +200,22 @@ import MVCC
             page = child(page, place)
         }
         return path
+    }
+
+    /// Whether the pages from the root to the leaf that may have a key of at least eight bytes are consistent.
+    /// - Parameter checked: the last page checked on each level, which is skipped.
+    func isPathConsistent(to key: RawSpan, checked: inout [Int]) -> Bool {
+        if checked.isEmpty { checked = [Int](repeating: 0, count: depth) }
+        let prefix = key.eightBytes(at: 0).bigEndian
+        var page = root * pageBytes
+        for level in 0..<depth {
+            if level > 0 { page = child(page, place(page, prefix, key)) }
+            guard page > 0 else { return false }
+            if checked[level] == page { continue }
+            guard PageLayout.isConsistent(unsafe RawSpan(_unsafeStart: map + page, byteCount: pageBytes)) else { return false }
+            checked[level] = page
+        }
+        return true
     }
 
     /// Large records are few on a page, and each begins on a line of its own.

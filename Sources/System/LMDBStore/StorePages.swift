@@ -24,6 +24,9 @@ final class StorePages {
     struct Tree {
         var root: UInt64
         var depth: Int
+        var entries: UInt64
+        /// LMDB's flags for the order of keys, duplicates and a fixed map address.
+        var flags: UInt16
         /// LMDB's mark of an empty tree.
         var isEmpty: Bool { root == .max }
     }
@@ -37,8 +40,9 @@ final class StorePages {
     }
 
     static let headBytes = 16
-    private static let (branch, leaf, overflow): (UInt16, UInt16, UInt16) = (1, 2, 4)
-    private static let (valueIsElsewhere, valueIsTree): (UInt16, UInt16) = (1, 2)
+    static let (branch, leaf, overflow): (UInt16, UInt16, UInt16) = (1, 2, 4)
+    static let (valueIsElsewhere, valueIsTree): (UInt16, UInt16) = (1, 2)
+    private static let (meta, integerKeys): (UInt16, UInt16) = (8, 8)
     private static let treeBytes = 48
 
     private let path: String
@@ -138,12 +142,10 @@ final class StorePages {
 
     /// The mark of a transaction, or the newest one. Nil when the mark has been replaced.
     func mark(of transaction: Int? = nil) throws(PageDamage) -> Mark? {
-        if let transaction { return try readMark(transaction & 1).flatMap { $0.transaction == transaction ? $0 : nil } }
-        let both = [try readMark(0), try readMark(1)].compactMap { $0 }
-        guard let newest = both.max(by: { $0.transaction < $1.transaction }) else {
-            throw PageDamage(page: 0, what: "and page 1 do not say where the data is")
-        }
-        return newest
+        // LMDB refuses the file unless both are valid.
+        let both = [try readMark(0), try readMark(1)]
+        guard let transaction else { return both.max { $0.transaction < $1.transaction } }
+        return both[transaction & 1].transaction == transaction ? both[transaction & 1] : nil
     }
 
     /// The newest mark, after checking that the file contains every page that is in use.
@@ -151,7 +153,9 @@ final class StorePages {
     /// A valid file may end before the mark's last page: LMDB never writes a page that one transaction both allocates and frees. Such
     /// pages are in the free list, which tells them apart from pages lost to truncation.
     func newestCompleteMark() throws(PageDamage) -> Mark {
-        guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40 else {
+        guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40, mark.free.flags == StorePages.integerKeys,
+            mark.tables.flags == 0
+        else {
             throw PageDamage(page: 0, what: "does not say where the data is")
         }
         let firstMissing = fileBytes / pageBytes
@@ -178,12 +182,13 @@ final class StorePages {
         return pages
     }
 
-    private func readMark(_ page: Int) throws(PageDamage) -> Mark? {
+    private func readMark(_ page: Int) throws(PageDamage) -> Mark {
         let bytes = try read(page, 4096)
         let head = StorePages.headBytes
-        guard number32(bytes, head) == 0xBEEF_C0DE, number32(bytes, head + 4) == 1 else { return nil }
         let size = Int(number32(bytes, head + 24))
-        guard size >= 512, size <= 65536, size & (size - 1) == 0 else { return nil }
+        guard number16(bytes, 10) & StorePages.meta != 0, number32(bytes, head) == 0xBEEF_C0DE, number32(bytes, head + 4) == 1,
+            size >= 512, size <= 65536, size & (size - 1) == 0
+        else { throw PageDamage(page: page, what: "is not a valid meta page") }
         pageBytes = size
         let trees = head + 24
         return Mark(
@@ -193,7 +198,9 @@ final class StorePages {
     }
 
     private func tree(_ bytes: Bytes, _ offset: Int) -> Tree {
-        Tree(root: number64(bytes, offset + 40), depth: Int(number16(bytes, offset + 6)))
+        Tree(
+            root: number64(bytes, offset + 40), depth: Int(number16(bytes, offset + 6)), entries: number64(bytes, offset + 32),
+            flags: number16(bytes, offset + 4) & 0x7f)
     }
 
     /// The tree of each table.
@@ -212,13 +219,22 @@ final class StorePages {
 
     typealias Visitor = (_ key: RawSpan, _ value: RawSpan, _ isTree: Bool) -> Bool
 
-    /// Calls `body` for each record whose key is not before `from`, in order, until it returns false.
+    /// Calls `body` for each record whose key is not before `from`, in order, until it returns false. A walk over the whole tree
+    /// also checks the number of records.
     /// - Parameter numbers: the keys are numbers of eight bytes, and are in their order.
     func walk(_ tree: Tree, from: Bytes = [], numbers: Bool = false, _ body: Visitor) throws(PageDamage) {
-        guard !tree.isEmpty else { return }
-        guard tree.depth > 0, tree.depth <= 32 else { throw PageDamage(page: 0, what: "names a tree of \(tree.depth) levels") }
-        var last: Bytes?
-        _ = try walk(tree.root, tree.depth, from, numbers, &last, body)
+        guard tree.flags == (numbers ? StorePages.integerKeys : 0) else { throw PageDamage(page: 0, what: "names a tree with wrong flags") }
+        var count: UInt64 = 0
+        if !tree.isEmpty {
+            guard tree.depth > 0, tree.depth <= 32 else { throw PageDamage(page: 0, what: "names a tree of \(tree.depth) levels") }
+            var last: Bytes?
+            let isAtEnd = try walk(tree.root, tree.depth, from, numbers, &last) { key, value, isTree in
+                count += 1
+                return body(key, value, isTree)
+            }
+            guard isAtEnd, from.isEmpty else { return }
+        }
+        guard count == tree.entries else { throw PageDamage(page: 0, what: "names a tree of \(tree.entries) records that has \(count)") }
     }
 
     private func walk(
@@ -229,26 +245,22 @@ final class StorePages {
         guard visit(page, 1) else { throw PageDamage(page: page, what: "is used twice, or is marked as free") }
         let bytes = try read(page, pageBytes)
         let kind = number16(bytes, 10)
-        let (lower, upper) = (Int(number16(bytes, 12)), Int(number16(bytes, 14)))
-        guard number64(bytes, 0) == root, kind == (depth == 1 ? StorePages.leaf : StorePages.branch), lower >= StorePages.headBytes,
-            lower % 2 == 0, lower <= upper, upper <= pageBytes
-        else { throw PageDamage(page: page, what: "has a head that is not its own") }
-        let count = (lower - StorePages.headBytes) / 2
-        guard count > 0 else { throw PageDamage(page: page, what: "is empty") }
+        guard number64(bytes, 0) == root, kind == (depth == 1 ? StorePages.leaf : StorePages.branch) else {
+            throw PageDamage(page: page, what: "has a head that is not its own")
+        }
+        // From here on every node is known to lie within the page.
+        guard PageLayout.isConsistent(bytes.rawSpan) else { throw PageDamage(page: page, what: "does not list the records that it holds") }
+        let count = (Int(number16(bytes, 12)) - StorePages.headBytes) / 2
         /// The key before, when it is on this page.
         var previous = 0..<0
         for i in 0..<count {
             let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
-            guard node >= upper, let place = keyOfNode(bytes, i) else {
-                throw PageDamage(page: page, what: "has a record outside of itself")
-            }
+            let place = keyOfNode(bytes, i)
             let key = bytes.rawSpan.extracting(place)
             let size = UInt64(number16(bytes, node)) | UInt64(number16(bytes, node + 2)) << 16
             if depth > 1 {
                 // Everything below this child is before the next one's key.
-                if !from.isEmpty, i + 1 < count, let next = keyOfNode(bytes, i + 1),
-                    !isBefore(from.rawSpan, bytes.rawSpan.extracting(next), numbers)
-                {
+                if !from.isEmpty, i + 1 < count, !isBefore(from.rawSpan, bytes.rawSpan.extracting(keyOfNode(bytes, i + 1)), numbers) {
                     continue
                 }
                 // The first key of a branch is not kept.
@@ -267,21 +279,18 @@ final class StorePages {
             let flags = number16(bytes, node + 4)
             let isTree = flags & StorePages.valueIsTree != 0
             if flags & StorePages.valueIsElsewhere != 0 {
-                guard end + 8 <= pageBytes else { throw PageDamage(page: page, what: "has a record outside of itself") }
                 let value = try longValue(number64(bytes, end), Int(size))
                 guard body(key, value.rawSpan.extracting(StorePages.headBytes..<value.count), isTree) else { return false }
             } else {
-                guard end + Int(size) <= pageBytes else { throw PageDamage(page: page, what: "has a record outside of itself") }
                 guard body(key, bytes.rawSpan.extracting(end..<end + Int(size)), isTree) else { return false }
             }
         }
         return true
     }
 
-    /// Where the key of a node is; nil when it cannot be one.
-    private func keyOfNode(_ bytes: Bytes, _ i: Int) -> Range<Int>? {
+    /// Where the key of a node is.
+    private func keyOfNode(_ bytes: Bytes, _ i: Int) -> Range<Int> {
         let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
-        guard node + 8 <= pageBytes, node + 8 + Int(number16(bytes, node + 6)) <= pageBytes else { return nil }
         return node + 8..<node + 8 + Int(number16(bytes, node + 6))
     }
 
