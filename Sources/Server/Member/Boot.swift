@@ -287,7 +287,10 @@ package enum Boot {
         }
         func open() throws(BootError) -> (LMDBStore, StateMachine) {
             let store: LMDBStore
-            do throws(StoreError) { store = try openStore(0) } catch { throw .store(error) }
+            do throws(StoreError) {
+                store = try openStore(0)
+                try LMDBStore.checkBookkeeping(directory.store)
+            } catch { throw .store(error) }
             do throws(RestoreError) { return (store, try makeState(store)) } catch { throw .restore(error) }
         }
         if LMDBStore.exists(directory.store) {

@@ -345,7 +345,10 @@ final class RunningServer {
                 loop: loop, note: { log($0, [], level: .warn) })
         } catch .foreign(let reason) {
             return refuse(forGood: reason, "the data belongs to another member")
-        } catch .lost(let reason) { return refuse(forGood: reason, Remembrance.silent) } catch { return refuse("\(error)") }
+        } catch .lost(let reason) { return refuse(forGood: reason, Remembrance.silent) } catch {
+            storeCare.restartIfUnexamined(after: error)
+            return refuse("\(error)")
+        }
         if let loss = member.lossForGood { return refuse(forGood: loss, Remembrance.silent) }
         self.member = member
         logger.info(

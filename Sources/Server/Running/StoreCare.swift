@@ -16,6 +16,7 @@ final class StoreCare {
     private var directory: BootDirectory?
     private var mending: StoreMending?
     private var isExamined = false
+    private var wasInDoubt = false
     private var isOpen = false
     private var scrubbing: StoreScrubbing?
     private var saving: IndexSaving?
@@ -42,6 +43,7 @@ final class StoreCare {
         self.directory = directory
         guard !isExamined else { return false }
         isExamined = true
+        wasInDoubt = directory.isInDoubt
         mending = try StoreMending(
             directory, transport: transport, log: { [weak self] in self?.log(.warn, $0, $1) },
             done: { [weak self] outcome in
@@ -71,6 +73,19 @@ final class StoreCare {
         isOpen = true
         let store = DamagedStore(directory.directory, logger)
         return DamageWatch { store.found($0) }
+    }
+
+    /// Damage may be why an existing store cannot be opened or loaded. Unless this process has examined the store, the program starts
+    /// again to do so, and this call does not return.
+    func restartIfUnexamined(after error: BootError) {
+        switch error {
+        case .store, .restore: break
+        default: return
+        }
+        guard !wasInDoubt, let directory, LMDBStore.exists(directory.storePath) else { return }
+        log(.warn, "the store cannot be loaded; starting again to examine it", [("error", "\(error)")])
+        logger.finish()
+        DamagedStore.beginAnew()
     }
 
     /// Called when the member serves. `stop`: hands over and ends the loop.

@@ -54,6 +54,17 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Removes what an interrupted defragmentation has left. The caller must hold the lock of the data directory.
     package static func removeUnfinishedCopy(_ path: String) throws(StoreError) { try Defragmentation.removeCopy(in: path) }
 
+    /// No read passes the free list or the list of tables completely, and LMDB aborts in a commit if they are damaged. Nobody may be
+    /// writing to the store.
+    package static func checkBookkeeping(_ path: String) throws(StoreError) {
+        let pages = try StorePages(path + "/" + Environment.dataFile, bypassingCache: false)
+        do throws(PageDamage) {
+            let mark = try pages.newestCompleteMark()
+            _ = try pages.freePages(mark)
+            _ = try pages.tables(mark)
+        } catch { throw .damaged(path: path, what: "\(error)") }
+    }
+
     private init(_ path: String, _ committer: Committer) {
         self.path = path
         self.committer = committer
