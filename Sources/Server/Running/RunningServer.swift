@@ -161,7 +161,7 @@ final class RunningServer {
                 return refuse("cannot open the access log: \(error)")
             }
         }
-        do throws(SystemError) { try bindClients() } catch { return refuse(error.inWordsOfEtcd) }
+        do throws(SystemError) { try bindClients(includingMetrics: true) } catch { return refuse(error.inWordsOfEtcd) }
         guard directory.isNew else {
             logger.info(
                 "server has been already initialized",
@@ -408,13 +408,21 @@ final class RunningServer {
                     probe?.stop()
                     probe = nil
                     if let refusal { _ = refuse(forGood: refusal, "the store is damaged") }
-                    if refusal != nil || !open() { shutDown() }
+                    if refusal != nil || !openRepaired() { shutDown() }
                 })
         else { return false }
+        // The repair may wait for other members indefinitely. Refused clients try another member; queued ones would hang.
+        for listener in clientListeners { listener.stop() }
+        clientListeners = []
         do throws(SystemError) { for url in configuration.listenPeerURLs { try probe?.listen("\(url)") } } catch {
             throw .refused(error.inWordsOfEtcd)
         }
         return true
+    }
+
+    private func openRepaired() -> Bool {
+        do throws(SystemError) { try bindClients(includingMetrics: false) } catch { return refuse(error.inWordsOfEtcd) }
+        return open()
     }
 
     private func transportSettings() -> PeerTransport.Settings {
@@ -485,7 +493,7 @@ final class RunningServer {
         }
     }
 
-    private func bindClients() throws(SystemError) {
+    private func bindClients(includingMetrics: Bool) throws(SystemError) {
         let admission = ClientAdmission(configuration.clientAdmissionFile)
         for url in configuration.listenClientURLs {
             // The same address may be given for both http and https. Then the first bytes of each connection decide.
@@ -504,7 +512,7 @@ final class RunningServer {
                 add(descriptor, url, admission, httpOnly: true)
             }
         }
-        for url in configuration.listenMetricsURLs {
+        for url in configuration.listenMetricsURLs where includingMetrics {
             try listen(url, into: \.otherListeners) { [weak self] descriptor in
                 guard let self else { return Process.close(descriptor) }
                 metrics().add(descriptor, tls: session(url), httpOnly: true)
