@@ -1,6 +1,7 @@
 // accept-damage: the last resort for a member whose damaged revisions exist nowhere else. It lists the affected keys, and with
 // --confirm declares their present bytes correct. See docs/adr/0019-checksums-of-the-store.md.
 
+import DiskLog
 import Flags
 import Foundations
 import LMDBStore
@@ -9,20 +10,23 @@ import State
 import Telemetry
 
 enum AcceptDamageCommand {
-    private static let restoreAdvice = "Rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)."
+    private static let restoreAdvice = "If no other member can repair it, \(CoveyDirectory.restoreAdvice)."
 
     static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
         let path = try invocation.onlyWord("accept-damage requires exactly one argument: a data directory")
-        let (directory, console) = (try CoveyDirectory(path, wal: invocation.path("wal-dir")), invocation.console)
+        let (directory, console) = (try CoveyDirectory(unexamined: path, wal: invocation.path("wal-dir")), invocation.console)
         let store = directory.data.store
         let findings = StoreExamination.run(store)
         guard !findings.isGood else {
             return console.line("\(store): no damage found" + (findings.hasSums ? "" : " in its structure; its records have no checksums"))
         }
-        if let rest = findings.rest {
-            throw CtlFailure(.error, "\(store) has damage that cannot be accepted: \(rest)", advice: restoreAdvice)
+        if let reason = findings.unacceptable {
+            throw CtlFailure(.error, "\(store) has damage that cannot be accepted: \(reason)", advice: restoreAdvice)
         }
         for line in try describe(findings.revisions.flatMap(\.keys), directory) { console.line(line) }
+        console.line(
+            "warning: the damage may be in a key's name. Then the name above is wrong, and the real key may show an older value, "
+                + "be missing, or reappear after its deletion.")
         guard invocation.values.bool("confirm") else {
             throw CtlFailure(
                 .error, "nothing was changed",
@@ -30,6 +34,7 @@ enum AcceptDamageCommand {
                     + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again.")
         }
         do throws(StoreError) { try StoreMend.accept(findings.revisions, in: store) } catch { throw CtlFailure(.error, "\(error)") }
+        try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(directory.data.damageFile) }
         console.line("\(store): the damage is accepted. Start the member, then write or delete these keys.")
     }
 

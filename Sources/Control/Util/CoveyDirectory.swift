@@ -1,4 +1,5 @@
-// One of our data directories, locked, with no member running in it.
+// One of our data directories, locked, with no member running in it. Every offline command but `inspect` gets its directory here, and
+// a damaged store is refused: whatever a command wrote from damaged records would have valid checksums.
 
 import DiskLog
 import FileFormats
@@ -13,7 +14,16 @@ struct CoveyDirectory {
 
     static func isOne(_ path: String) -> Bool { Disk.exists(DataDirectory(path).formatFile) }
 
+    static let restoreAdvice = "rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)"
+
     init(_ path: String, wal: String? = nil) throws(CtlFailure) {
+        try self.init(unexamined: path, wal: wal)
+        // Whoever needs the store reports that it is missing.
+        if Disk.exists(data.store + "/data.mdb") { try requireIntactStore() }
+    }
+
+    /// Only for commands that deal with damage themselves, or do not read the store.
+    init(unexamined path: String, wal: String? = nil) throws(CtlFailure) {
         data = DataDirectory(path, wal: wal)
         guard Disk.exists(data.formatFile) else {
             let isEtcds = Disk.exists(EtcdDirectory.databasePath(path))
@@ -23,6 +33,17 @@ struct CoveyDirectory {
         }
         let file = data.lockFile
         lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(file) }
+    }
+
+    /// Reads the whole store, without LMDB, which may crash on damage.
+    @discardableResult
+    func requireIntactStore() throws(CtlFailure) -> StoreFindings {
+        let findings = StoreExamination.run(data.store)
+        if findings.isGood { return findings }
+        let accept = findings.unacceptable == nil ? ", or review the damaged keys with: covey util accept-damage \(data.root)" : "."
+        throw CtlFailure(
+            .error, "\(data.store) is damaged: \(findings.summary)",
+            advice: "Start the member: it repairs itself from the others. If that is not possible, " + Self.restoreAdvice + accept)
     }
 
     func log() throws(CtlFailure) -> StoredLog { try StoredLog(wal: data.wal, snap: data.snap) }

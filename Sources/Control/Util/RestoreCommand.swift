@@ -30,7 +30,7 @@ enum RestoreCommand {
     }
 
     private static func remove(_ directory: String) throws(CtlFailure) {
-        _ = try CoveyDirectory(directory)
+        _ = try CoveyDirectory(unexamined: directory)
         try BuildSite.onDisk { () throws(DiskError) in try FileTree.remove(directory) }
     }
 

@@ -69,16 +69,10 @@ enum VerifyCommand {
     // MARK: directories
 
     private static func verifyOurs(_ path: String, wal: String?, _ console: UtilConsole) throws(CtlFailure) {
-        let directory = try CoveyDirectory(path, wal: wal)
+        let directory = try CoveyDirectory(unexamined: path, wal: wal)
         let log = try directory.log()
         try verify(log, console)
-        // LMDB may stumble over damage, so it sees the file only when this has found none.
-        let findings = StoreExamination.run(directory.data.store)
-        guard findings.isGood else {
-            throw CtlFailure(
-                .error, "\(directory.data.store) is damaged: \(findings.summary)",
-                advice: "Start the member: it fetches what is right from the others. If it is the only one, restore a backup.")
-        }
+        let findings = try directory.requireIntactStore()
         if findings.hasSums {
             console.line("\(directory.data.store): all checksums are right")
         } else {

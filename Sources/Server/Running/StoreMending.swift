@@ -83,7 +83,7 @@ final class StoreMending: NobodyAtHome {
         let rebuild =
             "if another member has intact data, start it, or rebuild this member (covey member rebuild); "
             + "otherwise restore a backup (covey restore, etcdutl snapshot restore)"
-        guard findings.rest == nil else { return rebuild }
+        guard findings.unacceptable == nil else { return rebuild }
         return rebuild + ", or stop this member and review the damaged keys with: covey util accept-damage \(directory.directory.root)"
     }
 

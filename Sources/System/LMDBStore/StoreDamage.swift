@@ -1,6 +1,6 @@
 // What is done when a read meets bytes that cannot be right. The reader cannot wait, and must not pass them on. So whoever opens the
-// store decides: a member that can get the data from others ends there and then. Tools go on, and look at `seen` before they trust
-// their result.
+// store decides: a member that can get the data from others ends there and then. Tools examine the whole store before they
+// open it, or look at `seen` before they trust their result.
 
 import Foundations
 import Linux

@@ -18,12 +18,17 @@ package struct StoreFindings: Sendable, Equatable {
     package var revisions: [DamagedRevisions] = []
     /// What only another store can mend.
     package var rest: String?
+    /// Why one of the damaged revisions cannot be decoded.
+    var undecodable: String?
     /// The records of members that could be read.
     package var members: [Bytes] = []
     /// Without checksums only the structure of the file can be judged.
     package var hasSums = true
 
     package var isGood: Bool { revisions.isEmpty && rest == nil }
+
+    /// Why no member could start on the store even with new checksums; nil when an operator can accept the damage.
+    package var unacceptable: String? { rest ?? undecodable }
 
     /// What is wrong, in one line.
     package var summary: String {
@@ -65,6 +70,13 @@ package enum StoreExamination {
                 try examine(table, tree, pages, &findings, alive)
             } catch { findings.rest = findings.rest ?? "\(error)" }
         }
+    }
+
+    private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
+        var check = RevisionCheck()
+        let value = stored.extracting(first: max(0, stored.byteCount - RecordSum.byteCount))
+        do throws(RestoreError) { _ = try check.decode(key, value) } catch { return error.cause }
+        return nil
     }
 
     /// `PageSet` for a closure that outlives this call.
@@ -110,6 +122,7 @@ package enum StoreExamination {
                 }
                 open = open ?? DamagedRevisions(after: last.isEmpty ? nil : last, before: nil, keys: [])
                 open?.keys.append(Bytes(key))
+                if found.undecodable == nil { found.undecodable = decodingFailure(key, stored) }
                 return true
             }
             if table == .members {
