@@ -33,6 +33,14 @@ private func away(_ name: String) -> Witness { Witness(name: name, hasAgent: fal
 private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its data is gone") }
 
 @Suite struct `Rescue: who is left` {
+    @Test func `a damaged store is not preferred, even with the longest log`() throws {
+        var damaged = remains(1, 3, 10, of: 5)
+        damaged.isDamaged = true
+        let reported = try #require(Remains(damaged.json))
+        let survey = Survey([off("h1", reported), off("h2", remains(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5")])
+        #expect(survey.ranked.map(\.name) == ["h2", "h1"])
+    }
+
     struct Case: CustomTestStringConvertible, Sendable {
         var testDescription: String
         var witnesses: [Witness]

@@ -41,6 +41,7 @@ enum InspectCommand {
                 remains.acknowledged.append(Remains.Acknowledged(MemberID(line[0]), line[1...]))
             }
         }
+        remains.isDamaged = Disk.exists(data.damageFile) || !store.damage.isEmpty
         remains.isSilent = Disk.exists(data.silenceFile)
         remains.measure(data.store + "/data.mdb", data)
         return remains
@@ -133,6 +134,7 @@ extension Remains {
         ]
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
         all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which is not here" }
+        if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
         if isSilent { all.append("this data is older than what its member had acknowledged: it does not vote") }
         return all
     }

@@ -72,6 +72,8 @@ package struct Remains: Sendable, Equatable {
     package var led: Term
     /// The member lost something it had promised, and does not vote until it has it again.
     package var isSilent: Bool
+    /// The store is known to be damaged, so no cluster can be restored from it.
+    package var isDamaged = false
     /// When the store was last written, in seconds since 1970.
     package var changed: Int64
     /// The size of log and store on the disk.
@@ -140,6 +142,7 @@ extension Remains {
             .init("led", .number(led)), .init("isSilent", .bool(isSilent)), .init("changed", .number(changed)),
             .init("bytes", .number(bytes)),
         ]
+        if isDamaged { all.append(.init("isDamaged", .bool(true))) }
         return .object(all)
     }
 
@@ -169,6 +172,7 @@ extension Remains {
             engine: engine, member: MemberID(member), cluster: ClusterID(cluster), term: term, vote: MemberID(vote), commit: commit,
             end: end, applied: applied, revision: json["revision"]?.int64, members: members, acknowledged: acknowledged,
             led: json["led"]?.uint64 ?? 0, isSilent: isSilent, changed: changed, bytes: bytes)
+        isDamaged = json["isDamaged"]?.bool ?? false
     }
 }
 

@@ -76,9 +76,10 @@ package struct Survey: Sendable, Equatable {
         return counts.max { ($0.value, $1.key.rawValue) < ($1.value, $0.key.rawValue) }?.key
     }
 
-    /// Compares by the end of the log, then by who could vote, then by who has less left to do.
+    /// Damaged stores come last. Otherwise compares by the end of the log, then by who could vote, then by who has less left to do.
     private static func isBetter(_ a: Witness, _ b: Witness) -> Bool {
         guard let first = a.remains, let second = b.remains else { return a.remains != nil }
+        if first.isDamaged != second.isDamaged { return !first.isDamaged }
         if first.end != second.end { return first.end > second.end }
         if first.isSilent != second.isSilent { return !first.isSilent }
         if first.applied != second.applied { return first.applied > second.applied }

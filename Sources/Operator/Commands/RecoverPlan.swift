@@ -109,8 +109,9 @@ private struct RecoveryPlanning {
                 list.add([witness.name, server, "-", "-", "-", "-", witness.trouble], nil)
                 continue
             }
-            let note =
-                remains.isSilent ? "older than what it had acknowledged" : witness.name == ranked.first ? "has most" : witness.trouble
+            var note = witness.name == ranked.first ? "has most" : witness.trouble
+            if remains.isSilent { note = "older than what it had acknowledged" }
+            if remains.isDamaged { note = "its store is damaged" }
             list.add(
                 [
                     witness.name, server, "\(remains.end)", "\(remains.commit)", remains.revision.map { "\($0)" } ?? "-",
