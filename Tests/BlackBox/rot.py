@@ -5,14 +5,18 @@ themselves with the help of the others.
     rot.py [--seed S] [NAME...]
 """
 
+import json
 import os
+import socket
+import struct
 import subprocess
 import urllib.error
 import urllib.request
 
 import grpc
 
-from cluster import PEER_PORT, expect, scenario_main, until
+from cluster import CLIENT_PORT, PEER_PORT, expect, scenario_main, until
+from storage import puts, run, single, util
 
 WHOLE = "the store is whole again"
 WAITING = "waiting for a member that can repair it"
@@ -233,6 +237,8 @@ def started_before_the_others(stage):
     node.start()
     waits(node)
     expect(node.http("/members/hashkv", port=PEER_PORT, body="{}")[0] != 200, "it reports no hash")
+    with socket.socket() as client:
+        expect(client.connect_ex((node.host, CLIENT_PORT)) != 0, "it refuses clients instead of letting them hang")
     c[2].start()
     c[3].start()
     c.ready()
@@ -293,7 +299,181 @@ def alone(stage):
     expect(not os.path.exists(os.path.join(node.data, "member", "damaged")), "the agent no longer sees damage")
 
 
+PAGE = 4096
+BRANCH, LEAF = 1, 2
+
+
+def hide_records(node, kind, containing):
+    """Clears one bit in the `lower` field of matching pages, which hides their last records or children."""
+    with open(store(node), "rb") as file:
+        content = file.read()
+    hidden = 0
+    for start in range(2 * PAGE, len(content), PAGE):
+        page = content[start:start + PAGE]
+        number, _, flags, lower, upper = struct.unpack_from("<QHHHH", page)
+        if number == start // PAGE and flags == kind and containing in page[upper:]:
+            bit = (lower & -lower).bit_length() - 1
+            flip(node, [start + 12 + bit // 8], bit % 8)
+            hidden += 1
+    expect(hidden, "a page matches")
+
+
+def write_small_keys(node, count=200):
+    for first in range(0, count, 100):
+        node.call("KV/Txn", message=puts(node, [(b"k%06d" % i, b"value-%d-" % i + b"x" * 90) for i in range(first, first + 100)]))
+
+
+def snapshot(node):
+    for _ in node.stream("Maintenance/Snapshot", iter([node.type("Maintenance/Snapshot")()])):
+        pass
+
+
+def all_keys(node):
+    return node.call("KV/Range", key=b"\0", range_end=b"\0").kvs
+
+
+def repairs(c, node, count):
+    until("%s is repaired for the %d. time" % (node.name, count), lambda: node.log().count(WHOLE) >= count or not node.running)
+    expect(node.running, "%s repairs itself without exiting" % node.name)
+    c.ready()
+    until("%s responds" % node.name, node.takes_calls)
+
+
+def hidden_at_rest(stage):
+    """No checksum is wrong when a page hides records. Each start follows a clean stop, so nothing else suggests damage."""
+    c = stage.cluster(3)
+    node = c[2]
+    c[1].call("Lease/LeaseGrant", ID=0x6c656173652d6964, TTL=9000)
+    write_small_keys(c[1])
+    for count, (kind, containing) in enumerate([(LEAF, b"value-100-"), (BRANCH, b"_"), (LEAF, b"lease-id")], 1):
+        c.same()
+        expect(node.stop() in (0, -15), "it stops")
+        hide_records(node, kind, containing)
+        expect("is damaged" in util(stage, "verify", node.data, status=1), "verify finds it")
+        node.start()
+        repairs(c, node, count)
+        expect(len(all_keys(node)) == 200 and len(node.call("Lease/LeaseLeases").leases) == 1, "nothing is missing")
+
+
+def hidden_while_serving(stage):
+    """Whatever comes across the page first starts the repair, and passes nothing incomplete on."""
+    c = stage.cluster(3)
+    node = c[2]
+    write_small_keys(c[1])
+    readers = {
+        "a range": lambda: all_keys(node), "a snapshot": lambda: snapshot(node), "a hash": node.hash,
+        "a defragmentation": lambda: node.call("Maintenance/Defragment")}
+    for count, (name, read) in enumerate(readers.items(), 1):
+        c.same()
+        # The restart leaves all records in the file and none in memory.
+        node.stop()
+        node.start()
+        c.ready()
+        until("it serves", lambda: all_keys(node))
+        hide_records(node, LEAF, b"value-100-")
+        try:
+            read()
+        except grpc.RpcError:
+            pass
+        else:
+            expect(False, "%s succeeds without the hidden records" % name)
+        repairs(c, node, count)
+        expect(len(all_keys(node)) == 200, "nothing is missing after %s" % name)
+
+
+def hidden_behind_a_saved_index(stage):
+    """A start with a saved index does not walk the records that the index names."""
+    node = single(stage)
+    write_small_keys(node)
+    # Long keys make the index large enough to be saved.
+    for number in range(12):
+        node.put(b"long%02d" % number + b"-" * 1_000_000, "")
+    node.stop()
+    expect(os.path.exists(os.path.join(os.path.dirname(store(node)), "index")), "the index is saved")
+    hide_records(node, LEAF, b"value-100-")
+    run(node)
+    try:
+        node.call("KV/Range", key=b"k", range_end=b"l")
+    except grpc.RpcError:
+        pass
+    expect(node.ended() == 78 and "that the store lacks" in node.log(), "the read starts a repair, for which there is nobody")
+
+
+def hidden_from_the_scrub(stage):
+    node = single(stage, flags=["--scrub-interval", "200ms"])
+    write_small_keys(node)
+    node.stop()
+    run(node)
+    hide_records(node, LEAF, b"value-100-")
+    expect(node.ended() == 78, "the scrub finds it, and nobody can repair it")
+
+
+def damaged_meta_pages(stage):
+    """The magic number, the version, the flags of the free list, and the last page. The first start repairs each."""
+    c = stage.cluster(3)
+    node = c[2]
+    write_small_keys(c[1])
+    for count, (offsets, bit) in enumerate([([17], 3), ([PAGE + 20], 2), ([44, PAGE + 44], 2), ([140, PAGE + 140], 6)], 1):
+        c.same()
+        expect(node.stop() in (0, -15), "it stops")
+        flip(node, offsets, bit)
+        node.start()
+        repairs(c, node, count)
+        expect(len(all_keys(node)) == 200, "nothing is missing")
+
+
+def damaged_free_list(stage):
+    """No read comes across it, and LMDB would abort in the first commit."""
+    node = single(stage)
+    write_small_keys(node)
+    node.stop()
+    with open(store(node), "rb") as file:
+        metas = file.read(2 * PAGE)
+    roots = {struct.unpack_from("<Q", metas, start + 80)[0] for start in (0, PAGE)} - {2**64 - 1}
+    flip(node, [root * PAGE + 12 for root in roots], 2)
+    expect(node.start().ended() == 78 and "does not list the records" in node.log(), "the first start finds it")
+
+
+def offline_commands_refuse_damage(stage):
+    """They would give the damaged bytes valid checksums."""
+    node = single(stage)
+    write_small_keys(node)
+    node.stop()
+    flip(node, places(node, b"value-100-" + b"x" * 30), 2)
+    target = os.path.join(node.directory, "target")
+    for command in (
+            ["export", node.data, "--snapshot", target], ["export", node.data, "--data-dir", target], ["export", node.data, "--in-place"],
+            ["snapshot", "restore", node.data, "--data-dir", target], ["hashkv", node.data], ["defrag", "--data-dir", node.data],
+            ["migrate", "--data-dir", node.data, "--target-version", "3.5"], ["verify", node.data]):
+        expect("covey util accept-damage" in util(stage, *command, status=1), "%s names the way out" % command)
+        expect(not os.path.exists(target), "%s writes nothing" % command)
+
+    def is_damaged():
+        return json.loads(util(stage, "inspect", node.data, "-w", "json")).get("isDamaged", False)
+    expect(node.start().ended() == 78 and is_damaged(), "inspect reports the noted damage")
+    expect("key's name" in util(stage, "accept-damage", node.data, "--confirm"), "accept-damage warns about names")
+    expect(not is_damaged(), "accepted damage is no longer reported")
+    util(stage, "export", node.data, "--snapshot", target)
+
+
+def undecodable_record(stage):
+    """Nothing recommends accept-damage for a record that it would refuse."""
+    node = single(stage)
+    node.put("the-key", "value")
+    node.stop()
+    # The length of the key, which then exceeds the record.
+    record = b"\x0a\x07the-key"
+    flip(node, [at - len(record) // 2 + 1 for at in places(node, record)], 6)
+    expect(node.start().ended() == 78, "it exits")
+    refusal = util(stage, "accept-damage", node.data, "--confirm", status=1)
+    expect("cannot be accepted" in refusal, "it cannot be accepted")
+    for advice in (node.log(), util(stage, "verify", node.data, status=1), refusal):
+        expect("covey restore" in advice and "util accept-damage" not in advice, "the advice is a backup: %s" % advice[-400:])
+
+
 if __name__ == "__main__":
     scenario_main([
         flipped_at_rest, flipped_while_it_serves, found_by_the_scrub, each_its_own, asked_by_a_stranger, between_two_names, older_data,
-        started_before_the_others, all_damaged_at_rest, same_record_everywhere, alone])
+        started_before_the_others, all_damaged_at_rest, same_record_everywhere, alone, hidden_at_rest, hidden_while_serving,
+        hidden_behind_a_saved_index, hidden_from_the_scrub, damaged_meta_pages, damaged_free_list, offline_commands_refuse_damage,
+        undecodable_record])
