@@ -18,7 +18,7 @@ struct CoveyDirectory {
 
     init(_ path: String, wal: String? = nil) throws(CtlFailure) {
         try self.init(unexamined: path, wal: wal)
-        // Whoever needs the store reports that it is missing.
+        // The caller reports a missing store.
         if Disk.exists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 

@@ -91,7 +91,7 @@ package protocol StoreView: AnyObject {
     /// The number of pairs in the table.
     func count(_ table: StoreTable) -> Int
 
-    /// Tells the store's owner about damage that only the reader can recognize. A member does not return from this: it repairs its store.
+    /// Reports damage that only the reader can recognize to the owner. A member does not return from this: it repairs its store.
     func reportDamage(_ what: String)
 }
 

@@ -10,7 +10,7 @@ import CLinux
 import Glibc
 
 /// Is called by a loop when its descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them.
-/// While a handler asks for neither reading nor writing, it is told of a hang-up once, and again when it asks for either.
+/// While a handler asks for neither reading nor writing, it is notified of a hang-up once, and again when it asks for either.
 package protocol EventHandler: AnyObject {
     func ready(readable: Bool, writable: Bool)
 }
