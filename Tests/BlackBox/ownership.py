@@ -15,6 +15,7 @@ from cluster import expect, scenario_main, until
 FOREIGN = 78
 SILENT = "this member has lost what it had acknowledged"
 SPEAKS = "this member has everything again"
+DIVERGED = "the leader lacks entries that this member has committed"
 
 
 def exchange(one, other):
@@ -160,6 +161,38 @@ def old_copy_of_an_only_voter(stage):
     expect(node.get("a") is None, "what the copy has")
 
 
+def rolled_back_majority(stage):
+    """Two members return to old copies without their promises, reuse the third one's term and change leader. The third must not
+    append their history to its own, also after it was restarted."""
+    c = stage.cluster(3)
+    c.lead(c[1])
+    c[1].put("k", "old")
+    c.same()
+    for node in (c[1], c[2]):
+        node.pause()
+        shutil.copytree(node.data, node.data + ".old")
+        node.resume()
+    c.lead(c[3])
+    for number in range(30):
+        c[3].put("a%d" % number, "acknowledged")
+    for node in (c[3], c[1], c[2]):
+        node.kill()
+    for node in (c[1], c[2]):
+        node.wipe()
+        os.rename(node.data + ".old", node.data)
+        node.start()
+    c.ready()
+    for number in range(50):
+        c[1].put("b%d" % number, "new")
+    c.lead(c[2] if c.leader() is c[1] else c[1])
+    for _ in range(2):
+        before = c[3].log().count(DIVERGED)
+        c[3].start()
+        until("the third member notices", lambda: c[3].log().count(DIVERGED) > before)
+        expect(c[3].get("a10", True) == b"acknowledged" and c[3].get("b49", True) is None, "it keeps its own history")
+        c[3].stop()
+
+
 if __name__ == "__main__":
     scenario_main([swapped_directories, renamed_members, old_copy, old_copy_under_a_leader, old_copy_among_real_members,
-        old_copy_of_an_only_voter])
+        old_copy_of_an_only_voter, rolled_back_majority])

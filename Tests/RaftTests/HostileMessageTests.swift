@@ -73,6 +73,27 @@ struct HostileMessageTests {
         #expect(responses.isEmpty && node.lastRejection == .contradictsCommitted)
     }
 
+    @Test(arguments: [LogIndex(1), 2]) func `a probe is refused if the previous entry has other contents`(commit: LogIndex) {
+        func member(_ id: MemberID, data: UInt8) -> RaftNode {
+            var restart = RaftNode.Restart()
+            restart.hardState = HardState(term: 2, vote: .none, commit: commit)
+            restart.entries = [Entry(term: 2, index: 1), Entry(term: 2, index: 2, data: [data])]
+            restart.confState = ConfState(voters: ids)
+            return RaftNode(settings: Settings(id: id), seed: 1, restart: restart)
+        }
+        var leader = member(ids[0], data: 1)
+        elect(&leader)
+        let probes = sent(by: &leader).filter { $0.kind == .append && $0.to == ids[2] }
+        var same = member(ids[2], data: 1)
+        var other = member(ids[2], data: 2)
+        for probe in probes {
+            same.step(probe)
+            other.step(probe)
+        }
+        #expect(same.leader == ids[0] && same.lastIndex == 3)
+        #expect(other.leader == .none && other.lastIndex == 2 && other.lastRejection == .contradictsCommitted)
+    }
+
     @Test func `random messages trip no invariant in any role`() throws {
         let seed = try #require(UInt64(RealTools.seed))
         print("seed \(seed)")

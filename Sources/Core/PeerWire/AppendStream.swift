@@ -30,7 +30,7 @@ package struct AppendStreamEncoder {
         invariant(message.kind == .append, "an append stream carries appends, not \(message.kind)")
         let follows =
             position.index == message.index && position.term == message.logTerm && message.logTerm == message.term
-        if follows {
+        if follows && message.context.isEmpty {
             bytes.append(1)
             bytes.appendBigEndian64(UInt64(message.entries.count))
             for entry in message.entries {

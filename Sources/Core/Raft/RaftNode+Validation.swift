@@ -46,16 +46,36 @@ extension RaftNode {
         }
     }
 
-    /// Whether an append names an entry that differs from the committed one at its index.
+    /// Whether an append shows that its sender's history differs from this member's.
+    ///
+    /// Raft identifies an entry by index and term. A majority that was rolled back can elect a second leader for the same term, so
+    /// the contents are compared too.
     func contradictsCommitted(_ message: Message) -> Bool {
-        guard message.kind == .append, message.index <= log.committed else { return false }
+        guard message.kind == .append else { return false }
         // A leader names term 0 for an entry that it has compacted.
-        if message.logTerm > 0, let term = log.term(at: message.index), term != message.logTerm { return true }
-        return message.entries.prefix { $0.index <= log.committed }.contains { theirs in
+        if message.logTerm > 0, let term = log.term(at: message.index) {
+            if term != message.logTerm { return message.index <= log.committed }
+            if !message.context.isEmpty, let own = checksum(at: message.index), own != message.context { return true }
+        }
+        return message.entries.prefix { $0.index <= log.lastIndex }.contains { theirs in
             guard let own = entry(at: theirs.index) else { return false }
-            // A majority that was rolled back can elect a second leader for the same term, so equal terms prove nothing. The entries
-            // of term 1 are exempt: each member creates them itself, and releases encode them differently.
-            return own.term != theirs.term || (own.term > 1 && (own.data ?? []) != (theirs.data ?? []))
+            guard own.term == theirs.term else { return own.index <= log.committed }
+            return own.isReplicated && (own.data ?? []) != (theirs.data ?? [])
         }
     }
+
+    /// The checksum of an entry's contents; nil if it cannot be compared. A leader that probes a member sends that of the previous
+    /// entry as the append's context, which etcd ignores.
+    func checksum(at index: LogIndex) -> Bytes? {
+        guard let entry = entry(at: index), entry.isReplicated else { return nil }
+        let data = entry.data ?? []
+        var checksum = CRC32C()
+        checksum.update(data.rawSpan)
+        return (0..<4).map { UInt8(truncatingIfNeeded: checksum.value >> (8 * $0)) }
+    }
+}
+
+extension Entry {
+    /// Each member creates the entries of term 1 itself, and releases encode them differently.
+    fileprivate var isReplicated: Bool { term > 1 }
 }
