@@ -128,6 +128,19 @@ import Testing
         }
     }
 
+    @Test func `a CA key without its certificate is replaced only before members have data`() throws {
+        let place = try Workplace(voters: 1)
+        let pki = place.state + "/t/pki"
+        try KeyFile.makeFolder(pki)
+        try KeyFile.write(PrivateKey.generate().pem, to: pki + "/client-ca.key", mode: 0o600)
+        let first = place.up()
+        try #require(first.tells("ready after"), "\(first.events)")
+        #expect(first.end("INT") == 0)
+        #expect(unlink(pki + "/client-ca.crt") == 0)
+        let second = place.covey("up", place.file, "--state-dir", place.state)
+        #expect(second.status != 0 && second.output.contains("client-ca.crt"), "\(second.output)")
+    }
+
     @Test func `a member that lost its data is left out, a majority that did is refused`() throws {
         let place = try Workplace()
         let first = place.up()

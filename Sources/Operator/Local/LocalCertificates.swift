@@ -78,8 +78,10 @@ struct LocalCertificates {
     func existing(_ role: AuthorityRole) throws(PKIError) -> CertificateAuthority? {
         if let given = try GivenAuthority(role.settings(inventory), now: now) { return given.authority }
         let (certificate, key) = files(role)
-        // An authority that has lost one of its files is not replaced, because every member trusts the existing one.
-        guard KeyFile.exists(certificate) || KeyFile.exists(key) else { return nil }
+        // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
+        // missing certificate is an error.
+        let isInUse = KeyFile.exists(key) && inventory.hosts.contains { folder.hasData($0.name) }
+        guard KeyFile.exists(certificate) || isInUse else { return nil }
         guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
         let authority = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
