@@ -227,7 +227,8 @@ package struct ChangePlan: Sendable, Equatable {
                 gate: "LEDGER",
                 what: "\(first.0) and \(name) have ledgers of different clusters (\(first.1.token), \(ledger.token))",
                 next:
-                    "One of them belongs elsewhere: look at both with covey op ls, and decommission the one that is wrong."
+                    "One of them belongs to another cluster; compare them with covey op ls. On the wrong host run systemctl disable --now "
+                    + "covey-agent and stop its member, then remove it with covey decommission HOST --attest-dead HOST."
             )
         }
         return all.map(\.1).max { rank($0) < rank($1) }
