@@ -161,10 +161,10 @@ def old_copy_of_an_only_voter(stage):
     expect(node.get("a") is None, "what the copy has")
 
 
-def rolled_back_majority(stage):
+def rolled_back_majority(stage, flags=(), padding=b""):
     """Two members return to old copies without their promises, reuse the third one's term and change leader. The third must not
     append their history to its own, also after it was restarted."""
-    c = stage.cluster(3)
+    c = stage.cluster(3, flags={"all": list(flags)})
     c.lead(c[1])
     c[1].put("k", "old")
     c.same()
@@ -173,26 +173,35 @@ def rolled_back_majority(stage):
         shutil.copytree(node.data, node.data + ".old")
         node.resume()
     c.lead(c[3])
-    for number in range(30):
-        c[3].put("a%d" % number, "acknowledged")
-    for node in (c[3], c[1], c[2]):
+    for number in range(50):
+        c[3].put("a%d" % number, b"acknowledged" + padding)
+    if flags:
+        until("a snapshot", lambda: any(name.endswith(".snap") for name in os.listdir(c[3].data + "/member/snap")))
+    for node in (c[1], c[2]):
         node.kill()
+    c[3].stop()  # A clean stop records the commit index.
     for node in (c[1], c[2]):
         node.wipe()
         os.rename(node.data + ".old", node.data)
         node.start()
     c.ready()
-    for number in range(50):
-        c[1].put("b%d" % number, "new")
-    c.lead(c[2] if c.leader() is c[1] else c[1])
+    for number in range(70):
+        c[1].put("b%d" % number, b"new" + padding)
+    if not flags:
+        c.lead(c[2] if c.leader() is c[1] else c[1])
     for _ in range(2):
         before = c[3].log().count(DIVERGED)
         c[3].start()
         until("the third member notices", lambda: c[3].log().count(DIVERGED) > before)
-        expect(c[3].get("a10", True) == b"acknowledged" and c[3].get("b49", True) is None, "it keeps its own history")
+        expect(c[3].get("a10", True) == b"acknowledged" + padding and c[3].get("b49", True) is None, "it keeps its own history")
         c[3].stop()
+
+
+def rolled_back_majority_behind_a_snapshot(stage):
+    """The leader's first append ends before the third member's log begins, so nothing in it can be compared."""
+    rolled_back_majority(stage, ["--snapshot-count", "40"], b"v" * 100000)
 
 
 if __name__ == "__main__":
     scenario_main([swapped_directories, renamed_members, old_copy, old_copy_under_a_leader, old_copy_among_real_members,
-        old_copy_of_an_only_voter, rolled_back_majority])
+        old_copy_of_an_only_voter, rolled_back_majority, rolled_back_majority_behind_a_snapshot])

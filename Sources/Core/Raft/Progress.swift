@@ -26,6 +26,9 @@ struct Progress {
     /// The member has committed entries that this leader lacks. It is ignored for the rest of the term: once the leader's log has
     /// grown, its acknowledgements would look valid.
     var hasDiverged = false
+    /// Whether appends carry the checksum of the previous entry. A member answers a probe below its commit index with that index, and
+    /// compares nothing. So checksums go on until it has acknowledged new entries that were sent in the state `replicate`.
+    private(set) var needsChecksum = true
     /// An append must be sent even if it is empty, to find out where the logs agree.
     var owesProbe = false
     /// The commit index that the member was last told.
@@ -86,6 +89,9 @@ struct Progress {
     mutating func accepted(_ index: LogIndex) -> Bool {
         let isNews = index > match
         if isNews { match = index }
+        if isNews, state == .replicate, index < next { needsChecksum = false }
+        // Even if there is nothing to send, the entry that the member names must be compared.
+        if isNews, needsChecksum { owesProbe = true }
         if index >= next { next = index + 1 }
         switch state {
         case .probe:
@@ -144,6 +150,7 @@ struct Progress {
 
     private mutating func change(to newState: State) {
         state = newState
+        needsChecksum = true
         isWaiting = false
         window.removeAll()
         if case .replicate = newState { next = match + 1 }

@@ -72,7 +72,7 @@ extension RaftNode {
         send(
             Message(
                 .append, to: peer.id, from: id, term: term, logTerm: previousTerm, index: peer.next - 1, entries: entries,
-                commit: log.committed, context: peer.state == .probe ? checksum(at: peer.next - 1) ?? [] : []))
+                commit: log.committed, context: peer.needsChecksum ? checksum(at: peer.next - 1) ?? [] : []))
         let bytes = entries.reduce(0) { $0 + $1.weight }
         peers[slot].sentAppend(count: entries.count, bytes: bytes, commit: log.committed)
         return true

@@ -64,8 +64,8 @@ extension RaftNode {
         }
     }
 
-    /// The checksum of an entry's contents; nil if it cannot be compared. A leader that probes a member sends that of the previous
-    /// entry as the append's context, which etcd ignores.
+    /// The checksum of an entry's contents; nil if it cannot be compared. A leader sends that of the previous entry as the context of
+    /// its first appends to a member. etcd ignores it.
     func checksum(at index: LogIndex) -> Bytes? {
         guard let entry = entry(at: index), entry.isReplicated else { return nil }
         let data = entry.data ?? []
