@@ -61,7 +61,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             ("delete", delete("a"), false, true),
             ("txn with a put", txn([putOp("a")]), true, true),
             ("txn with a put in the branch that will not run", txn([], else: [putOp("a")]), true, true),
-            ("txn with a nested put", txn([txnOp(TxnRequest(success: [putOp("a")]))]), true, true),
+            ("txn with a nested put", txn([txnOp(TxnRequest(success: [putOp("a")]))]), false, true),
             ("txn with a nested delete", txn([txnOp(TxnRequest(success: [deleteOp("a")]))]), false, true),
             ("txn with a delete", txn([deleteOp("a")]), false, true),
             ("grant", grant(50), true, true),
@@ -92,6 +92,15 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
                 world.expectSuccess(put("a"))
             }
         }
+    }
+
+    @Test(arguments: [("3.5.0", false), ("3.6.0", false), ("3.7.0", true)])
+    func `a logged nested put under NOSPACE follows the cluster version`(version: String, isRefused: Bool) throws {
+        let world = try TestWorld()
+        _ = world.apply(.clusterVersionSet(.init(ver: version)))
+        world.expectSuccess(alarm(.activate, .nospace))
+        let (_, response) = world.apply(txn([txnOp(TxnRequest(success: [putOp("a")]))]))
+        #expect((response == .failed(EtcdError.noSpace)) == isRefused)
     }
 
     @Test func `alarms: what is answered`() throws {

@@ -82,6 +82,10 @@ extension ClusterVersion {
     /// Whether all members of a cluster with this version check the ranges directly in a logged transaction before its writes.
     package var checksLoggedRanges: Bool { self >= Level.v3_7.version }
 
+    /// Whether a logged transaction with a nested put is refused under NOSPACE. Most releases before 3.7 apply and acknowledge it, so
+    /// refusing it would lose their write (docs/spec/apply.md).
+    package var refusesNestedPutsAtApply: Bool { self >= Level.v3_7.version }
+
     /// The version that a member's store contains while the cluster has this version; nil when it contains none.
     package var storageVersion: ClusterVersion? { self >= Level.v3_6.version ? release : nil }
 }

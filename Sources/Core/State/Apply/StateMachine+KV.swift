@@ -95,7 +95,9 @@ extension StateMachine {
         _ request: RawSpan, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
     ) throws(GRPCStatus) {
         if alarms.isCorrupt { throw EtcdError.corrupt }
-        if alarms.isOutOfSpace && StateMachine.hasPut(txn: request) { throw EtcdError.noSpace }
+        if alarms.isOutOfSpace, StateMachine.hasPut(txn: request, nested: membership.version?.refusesNestedPutsAtApply ?? false) {
+            throw EtcdError.noSpace
+        }
         try authoriseTxn(request, identity, atApply: true)
         let ranges = TxnRanges(areChecked: checksLoggedRanges, areAnswered: isAwaited, weightMax: answerWeightMax)
         answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
@@ -150,18 +152,18 @@ extension StateMachine {
         }
     }
 
-    /// Whether either branch contains a put. Nested transactions count too.
-    private static func hasPut(txn request: RawSpan) -> Bool {
+    /// Whether either branch contains a put. `nested`: puts in nested transactions count too.
+    private static func hasPut(txn request: RawSpan, nested: Bool) -> Bool {
         guard let txn = try? TxnRequestView(decoding: request) else { return false }
-        return StateMachine.hasPut(txn.success) || StateMachine.hasPut(txn.failure)
+        return StateMachine.hasPut(txn.success, nested: nested) || StateMachine.hasPut(txn.failure, nested: nested)
     }
 
-    private static func hasPut(_ operations: borrowing RepeatedPayloads) -> Bool {
+    private static func hasPut(_ operations: borrowing RepeatedPayloads, nested: Bool) -> Bool {
         var list = operations.makeIterator()
         while let bytes = list.next() {
             guard let operation = try? RequestOpView(decoding: bytes) else { continue }
             if operation.requestField == 2 { return true }
-            if operation.requestField == 4, hasPut(txn: operation.requestTxn) { return true }
+            if nested, operation.requestField == 4, hasPut(txn: operation.requestTxn, nested: true) { return true }
         }
         return false
     }
