@@ -227,8 +227,10 @@ package struct ChangePlan: Sendable, Equatable {
                 gate: "LEDGER",
                 what: "\(first.0) and \(name) have ledgers of different clusters (\(first.1.token), \(ledger.token))",
                 next:
-                    "One of them belongs to another cluster; compare them with covey op ls. On the wrong host run systemctl disable --now "
-                    + "covey-agent and stop its member, then remove it with covey decommission HOST --attest-dead HOST."
+                    "Hosts with the ledger of \(name): \(all.filter { $0.1.token == ledger.token }.map(\.0).joined(separator: ", ")). "
+                    + "On the host that is wrong, stop covey-agent and its member. If it is a member of this cluster, run "
+                    + "covey decommission HOST --attest-dead HOST. To use the host again, rename its directories /etc/covey/CLUSTER and "
+                    + "/var/lib/covey*/CLUSTER, start covey-agent, and run covey apply."
             )
         }
         return all.map(\.1).max { rank($0) < rank($1) }
