@@ -105,7 +105,7 @@ package final class BackupArchive {
     /// Writes a snapshot file to `path`. When changes are added, a second file of the same size exists for a while. `progress` may end it
     /// early by an error.
     package func restore(
-        _ chain: RestoreChain, with identities: [Identity], to path: String, progress: Progress = { _, _ in }
+        _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _, _ in }
     ) throws(ArchiveError) -> Restored {
         let manifest = chain.base
         if chain.segments.isEmpty {
@@ -127,7 +127,7 @@ package final class BackupArchive {
 
     /// Fetches a full backup and compares it with its manifest.
     private func fetch(
-        _ manifest: BackupManifest, with identities: [Identity], to path: String, _ progress: Progress
+        _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
     ) throws(ArchiveError) -> BackupManifest.Stored {
         if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
         let reader = PackedReader(target, manifest.snapshotName, with: identities)
@@ -151,7 +151,7 @@ package final class BackupArchive {
         guard found.sha256 == wanted.sha256 else { throw .differs(name: name, what: "its SHA-256 is different") }
     }
 
-    private func add(_ segment: ChangesName, with identities: [Identity], _ changes: AddedChanges) throws(ArchiveError) {
+    private func add(_ segment: ChangesName, with identities: [AgeIdentity], _ changes: AddedChanges) throws(ArchiveError) {
         if segment.isSealed && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
         let packed = PackedReader(target, "\(segment)", with: identities)
         var reader = SegmentReader(segment)
@@ -167,7 +167,7 @@ package final class BackupArchive {
         do throws(SegmentDamage) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
     }
 
-    private static func opened(_ sealed: [UInt8], _ identities: [Identity]) throws(SealError) -> [BundledFile]? {
+    private static func opened(_ sealed: [UInt8], _ identities: [AgeIdentity]) throws(SealError) -> [BundledFile]? {
         let unsealer = Unsealer(identities)
         var bytes: [UInt8] = []
         try unsealer.open(sealed.rawSpan, into: &bytes)
@@ -176,7 +176,7 @@ package final class BackupArchive {
     }
 
     /// The files besides the data that a new operator needs; empty when the backup has none.
-    package func operatorFiles(of manifest: BackupManifest, with identities: [Identity]) throws(ArchiveError) -> [BundledFile] {
+    package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [BundledFile] {
         guard let stored = manifest.operatorBundle else { return [] }
         if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
         let reader = PackedReader(target, manifest.operatorName, with: identities)

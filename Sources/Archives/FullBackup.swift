@@ -13,7 +13,7 @@ package struct FullBackup: Sendable {
     package let recipients: [Recipient]
     package let rateBytesMax: Int64
     /// A key for this backup alone, with which it is read back.
-    private let ownKey = Identity.generate()
+    private let ownKey = AgeIdentity.generate()
 
     package init(to recipients: [Recipient], rateBytesMax: Int64) {
         self.recipients = recipients

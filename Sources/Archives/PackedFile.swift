@@ -84,7 +84,7 @@ package final class PackedReader {
     /// The length and digest of what was read; set at the end of the file.
     package private(set) var stored: BackupManifest.Stored?
 
-    package init(_ target: any BackupTarget, _ name: String, with identities: [Identity]) {
+    package init(_ target: any BackupTarget, _ name: String, with identities: [AgeIdentity]) {
         self.target = target
         self.name = name
         unsealer = name.hasSuffix(".age") ? Unsealer(identities) : nil

@@ -40,7 +40,7 @@ struct AuthorityArchive {
 
     // MARK: Reading
 
-    init(sealed: [UInt8], _ identities: [Sealing.Identity], source: String) throws(PKIError) {
+    init(sealed: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
         var archive: [UInt8] = []
         do throws(SealError) {
             let unsealer = Unsealer(identities)

@@ -107,7 +107,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
 @Suite struct ArchiveTests {
     private let history = BackupHistory(cluster: "main", id: 7)
     private let story = Story(2...120)
-    private let owner = Identity.generate()
+    private let owner = AgeIdentity.generate()
     private let start = Moment.parse("2026-12-18T14:00:00Z")!
 
     /// A backup at revision 40 and changes up to 120, in a folder.
@@ -177,7 +177,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         let archive = BackupArchive(target)
         let chain = try archive.contents().chain(.revision(40))
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: folder("x.db")) }
-        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [Identity.generate()], to: folder("x.db")) }
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: folder("x.db")) }
         let path = folder("target") + "/" + chain.base.snapshotName
         let bytes = try KeyFile.read(path).bytes
         for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {

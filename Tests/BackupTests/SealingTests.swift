@@ -8,13 +8,13 @@ import Testing
 @testable import Sealing
 @testable import Zstandard
 
-private let first = Identity("AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X")!
-private let second = Identity("AGE-SECRET-KEY-1NLDW5LQE7RE9EZFHETCQSQQPX52CERCNJT7Z9L3LEPEGWDNZ9XGS5YF954")!
+private let first = AgeIdentity("AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X")!
+private let second = AgeIdentity("AGE-SECRET-KEY-1NLDW5LQE7RE9EZFHETCQSQQPX52CERCNJT7Z9L3LEPEGWDNZ9XGS5YF954")!
 
 private func decoded(_ text: String) -> [UInt8] { Base64.decode(text.utf8)! }
 
 /// In pieces of `size`, as it comes from a disk or a network.
-private func open(_ sealed: [UInt8], _ identities: [Identity], pieces size: Int = 1000) throws -> [UInt8] {
+private func open(_ sealed: [UInt8], _ identities: [AgeIdentity], pieces size: Int = 1000) throws -> [UInt8] {
     let unsealer = Unsealer(identities)
     var output: [UInt8] = []
     for start in stride(from: 0, to: sealed.count, by: size) {
@@ -53,7 +53,7 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
 
     @Test(arguments: [1, 7, 100_000]) func `what age sealed is opened by each recipient`(_ pieces: Int) throws {
         for identity in [first, second] {
-            #expect(try open(both, [Identity.generate(), identity], pieces: pieces) == Array("sealed by age itself\n".utf8))
+            #expect(try open(both, [AgeIdentity.generate(), identity], pieces: pieces) == Array("sealed by age itself\n".utf8))
         }
         #expect(try open(empty, [second], pieces: pieces) == [])
         #expect(throws: SealError.self) { try open(empty, [first], pieces: pieces) }

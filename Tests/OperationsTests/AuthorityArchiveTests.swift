@@ -13,7 +13,7 @@ import Testing
 /// The authorities of one machine are sealed, and read on another one.
 @Suite struct AuthorityArchiveTests {
     private let base = temporaryFolder("authorities")
-    private let key = Sealing.Identity.generate()
+    private let key = AgeIdentity.generate()
 
     private func folder(_ machine: String, _ cluster: String = "main") -> StateFolder {
         StateFolder("\(base)/\(machine)", cluster: cluster)
@@ -26,7 +26,7 @@ import Testing
         try shelf.makeNext(now: made.now, seconds: 86_400)
         let sealed = AuthorityArchive.sealed(try AuthorityArchive.files(of: folder("one")), to: [key.recipient])
 
-        let other = Sealing.Identity.generate()
+        let other = AgeIdentity.generate()
         let refused = #expect(throws: PKIError.self) { try AuthorityArchive(sealed: sealed, [other], source: "x.age") }
         #expect(refused?.description.contains("none of the keys opens it") == true)
         let archive = try AuthorityArchive(sealed: sealed, [key], source: "x.age")

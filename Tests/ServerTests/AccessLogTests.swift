@@ -23,7 +23,7 @@ import Wire
     private final class Bench {
         let folder = temporaryFolder("access")
         let loop: EventLoop
-        let member: Server.Member
+        let member: ReplicaServer
         let api: ClientAPI
         private let log: AccessLog
         private var steps: [(method: String, message: Bytes)] = []
@@ -34,7 +34,7 @@ import Wire
             let boot = try BootDirectory(folder + "/data", wal: nil)
             try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
             member = try Boot.open(
-                boot, settings: Server.Member.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+                boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
             var settings = AccessLog.Settings()
             settings.output = folder + "/access.log"
             settings.wanted = wanted

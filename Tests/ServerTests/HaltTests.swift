@@ -23,7 +23,7 @@ import Testing
             try boot.create(InitialCluster(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
         }
         let member = try Boot.open(
-            boot, settings: Member.Settings(), parts: StateParts(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)
         var reason = ""
         member.onHalt = {
             reason = $0

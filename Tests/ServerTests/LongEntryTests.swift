@@ -42,7 +42,7 @@ import Wire
         return one
     }
 
-    private func count(_ member: Server.Member) -> Int64? {
+    private func count(_ member: ReplicaServer) -> Int64? {
         var (options, bytes) = (RangeOptions(), Bytes())
         options.limit = 2
         let (from, to): (Bytes, Bytes) = ([1], [2])

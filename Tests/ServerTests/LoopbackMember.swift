@@ -43,7 +43,7 @@ final class LoopbackMember {
     static let anyPort = try! SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
 
     let loop: EventLoop
-    let member: Server.Member
+    let member: ReplicaServer
     private let api: ClientAPI
     private let listener: Listener
     private let client: ConnectionPool
@@ -59,7 +59,7 @@ final class LoopbackMember {
         let boot = try BootDirectory(temporaryFolder("loopback") + "/data", wal: nil)
         try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         member = try Boot.open(
-            boot, settings: Server.Member.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         var limits = GRPCServer.Limits()
         limits.metadataRead = Caller.metadataRead + [Tracer.header]
         let server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
@@ -118,7 +118,7 @@ final class LoopbackMember {
     }
 
     /// Something to do between two calls.
-    func then(_ body: @escaping (Server.Member) throws -> Void) {
+    func then(_ body: @escaping (ReplicaServer) throws -> Void) {
         steps.append { [unowned self] done in
             do {
                 try body(member)

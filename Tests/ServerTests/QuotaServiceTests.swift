@@ -28,7 +28,7 @@ import Wire
         let boot = try BootDirectory(folder + "/data", wal: nil)
         try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         let member = try Boot.open(
-            boot, settings: Server.Member.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 

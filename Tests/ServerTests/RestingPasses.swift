@@ -9,7 +9,7 @@ import State
 final class RestingPasses {
     private var offers = 0
 
-    init(_ member: Server.Member) {
+    init(_ member: ReplicaServer) {
         let breather = member.state.kv.breather
         let pause = breather.pause
         breather.pause = { [self, unowned member] in

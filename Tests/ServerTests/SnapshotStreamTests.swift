@@ -45,7 +45,7 @@ import Wire
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)
         try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
-        var settings = Member.Settings()
+        var settings = ReplicaServer.Settings()
         settings.snapshotPatience = 1
         let member = try Boot.open(boot, settings: settings, parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())

@@ -212,11 +212,11 @@ private struct PlainSigner: TokenSigner {
 
     @Test func `a signed token is made where somebody waits, and carries the revision`() throws {
         let (auth, _) = try enabled([], signer: PlainSigner())
-        let clock = Clock(now: 0, unixTime: 1000)
+        let clock = ApplyClock(now: 0, unixTime: 1000)
         let token = try auth.authenticate(name: "u", tokenPrefix: "", index: 9, isAwaited: true, clock: clock)
         #expect(token == "u/\(auth.revision)/1300")
         #expect(auth.identify(token: bytes(token), clock: clock) == Identity("u", auth.revision))
-        #expect(auth.identify(token: bytes(token), clock: Clock(now: 0, unixTime: 1300)) == nil)
+        #expect(auth.identify(token: bytes(token), clock: ApplyClock(now: 0, unixTime: 1300)) == nil)
         #expect(try auth.authenticate(name: "u", tokenPrefix: "", index: 9, isAwaited: false, clock: clock) == "")
         let (checking, _) = try enabled([], signer: PlainSigner(canSign: false))
         #expect(
@@ -251,7 +251,7 @@ private struct PlainSigner: TokenSigner {
 
     @Test func `another password ends a user's tokens, and no other's`() throws {
         var (auth, batch) = try enabled([])
-        let clock = Clock()
+        let clock = ApplyClock()
         let u = try auth.authenticate(name: "u", tokenPrefix: "aaaa", index: 5, isAwaited: false, clock: clock)
         let root = try auth.authenticate(name: "root", tokenPrefix: "bbbb", index: 6, isAwaited: false, clock: clock)
         #expect(u == "aaaa.5" && root == "bbbb.6")

@@ -11,13 +11,13 @@ import Testing
 @testable import State
 
 @Suite struct MembershipTests {
-    private func member(_ id: UInt64, started: Bool = true, learner: Bool = false) -> Member {
-        Member(
+    private func member(_ id: UInt64, started: Bool = true, learner: Bool = false) -> MemberRecord {
+        MemberRecord(
             id: MemberID(id), peerURLs: ["http://h\(id):2380"], isLearner: learner, name: started ? "n\(id)" : "",
             clientURLs: started ? ["http://h\(id):2379"] : [])
     }
 
-    private func members(_ list: [Member], removed: Set<MemberID> = []) -> Membership {
+    private func members(_ list: [MemberRecord], removed: Set<MemberID> = []) -> Membership {
         Membership(members: list, removed: removed, version: nil)
     }
 
@@ -29,19 +29,19 @@ import Testing
     }
 
     @Test func `contexts are written as real members write them`() throws {
-        let v1 = Member(id: MemberID(13_195_394_291_058_371_180), peerURLs: ["http://127.0.0.1:2380"], name: "v1")
+        let v1 = MemberRecord(id: MemberID(13_195_394_291_058_371_180), peerURLs: ["http://127.0.0.1:2380"], name: "v1")
         #expect(
             String(decoding: v1.additionContext, as: UTF8.self)
                 == #"{"id":13195394291058371180,"peerURLs":["http://127.0.0.1:2380"],"name":"v1"}"#)
         #expect(
-            String(decoding: Member.promotionContext(MemberID(123)), as: UTF8.self)
+            String(decoding: MemberRecord.promotionContext(MemberID(123)), as: UTF8.self)
                 == #"{"id":123,"peerURLs":null,"isPromote":true}"#)
-        let odd = Member(id: MemberID(1), peerURLs: ["http://a&b<c>:1"], isLearner: true, name: "q\"\\\u{1}\u{2028}é\n")
+        let odd = MemberRecord(id: MemberID(1), peerURLs: ["http://a&b<c>:1"], isLearner: true, name: "q\"\\\u{1}\u{2028}é\n")
         #expect(
             String(decoding: odd.json, as: UTF8.self)
                 == #"{"id":1,"peerURLs":["http://a\u0026b\u003cc\u003e:1"],"isLearner":true,"#
                 + #""name":"q\"\\\u0001\u2028é\n"}"#)
-        #expect(Member(json: odd.json) == odd)
+        #expect(MemberRecord(json: odd.json) == odd)
     }
 
     @Test(arguments: [
@@ -49,12 +49,12 @@ import Testing
         #"{"id":18446744073709551616}"#,
     ])
     func `what is no member`(text: String) {
-        #expect(Member(json: bytes(text)) == nil)
+        #expect(MemberRecord(json: bytes(text)) == nil)
     }
 
     @Test func `names of fields fit in any case, the last one counts, null is absent`() {
         let text = #" { "ID" : 7, "peerurls" : [ "a" ], "extra":{"x":[1,2.5e3,null]}, "name":"x", "Name":"y", "clientURLs":null } "#
-        #expect(Member(json: bytes(text)) == Member(id: MemberID(7), peerURLs: ["a"], name: "y"))
+        #expect(MemberRecord(json: bytes(text)) == MemberRecord(id: MemberID(7), peerURLs: ["a"], name: "y"))
         #expect(GoJSON.parse(bytes(#""\u0041\ud83d\ude00\ud800x\/""#)) == .string("A😀\u{fffd}x/"))
         #expect(GoJSON.parse(Bytes(repeating: 0x5b, count: 100_000)) == nil)
     }
@@ -63,8 +63,8 @@ import Testing
         func change(_ kind: Int32, _ node: UInt64, _ context: String) -> Membership.Change? {
             Membership.Change(kind: kind, node: MemberID(node), context: bytes(context))
         }
-        let learner = Member(id: MemberID(5), peerURLs: ["u"], isLearner: true)
-        #expect(change(0, 5, #"{"id":5,"peerURLs":["u"]}"#) == .add(Member(id: MemberID(5), peerURLs: ["u"])))
+        let learner = MemberRecord(id: MemberID(5), peerURLs: ["u"], isLearner: true)
+        #expect(change(0, 5, #"{"id":5,"peerURLs":["u"]}"#) == .add(MemberRecord(id: MemberID(5), peerURLs: ["u"])))
         #expect(change(3, 5, #"{"id":5,"peerURLs":["u"],"isLearner":true}"#) == .add(learner))
         #expect(change(0, 5, #"{"id":5,"peerURLs":null,"isPromote":true}"#) == .promote(MemberID(5)))
         #expect(change(1, 5, "") == .remove(MemberID(5)))
@@ -82,16 +82,16 @@ import Testing
 
     @Test func `the checks of a change`() {
         let base = members([member(1), member(2), member(3, learner: true)], removed: [MemberID(9)])
-        let fresh = Member(id: MemberID(7), peerURLs: ["http://new:1"])
+        let fresh = MemberRecord(id: MemberID(7), peerURLs: ["http://new:1"])
         var freshLearner = fresh
         freshLearner.isLearner = true
-        let taken = Member(id: MemberID(7), peerURLs: ["http://new:1", "http://h2:2380"])
+        let taken = MemberRecord(id: MemberID(7), peerURLs: ["http://new:1", "http://h2:2380"])
         let table: [(Membership.Change, GRPCStatus?)] = [
             (.add(fresh), nil),
             (.add(freshLearner), EtcdError.tooManyLearners),
             (.add(taken), EtcdError.peerURLExists),
             (.add(member(2)), EtcdError.memberExists),
-            (.add(Member(id: MemberID(9), peerURLs: ["http://new:1"])), EtcdError.memberNotFound),
+            (.add(MemberRecord(id: MemberID(9), peerURLs: ["http://new:1"])), EtcdError.memberNotFound),
             (.promote(MemberID(3)), nil),
             (.promote(MemberID(2)), EtcdError.memberNotLearner),
             (.promote(MemberID(7)), EtcdError.memberNotFound),
@@ -131,7 +131,7 @@ import Testing
         #expect(restored.members == membership.members)
         #expect(restored.members.map(\.id.rawValue) == [2, 3, 4])
         #expect(restored[MemberID(2)]?.name == "two")
-        #expect(restored[MemberID(4)] == Member(id: MemberID(4), peerURLs: ["http://moved:1"]))
+        #expect(restored[MemberID(4)] == MemberRecord(id: MemberID(4), peerURLs: ["http://moved:1"]))
         #expect(restored.removed == [MemberID(1)])
         #expect(restored.version == ClusterVersion(3, 5))
         #expect(restored.downgrade == .init(isEnabled: true, target: "3.4.0"))
@@ -140,14 +140,14 @@ import Testing
     // MARK: strict reconfiguration
 
     @Test func `who may be added, promoted, removed`() {
-        let joiner = Member(id: MemberID(7), peerURLs: ["http://new:1"])
+        let joiner = MemberRecord(id: MemberID(7), peerURLs: ["http://new:1"])
         var learner = joiner
         learner.isLearner = true
         let one = [member(1)]
         let two = [member(1), member(2, started: false)]
         let three = [member(1), member(2), member(3)]
         let threeOneNew = [member(1), member(2), member(3, started: false)]
-        let table: [(String, [Member], Membership.Change, Set<UInt64>, GRPCStatus?)] = [
+        let table: [(String, [MemberRecord], Membership.Change, Set<UInt64>, GRPCStatus?)] = [
             ("one may always grow", one, .add(joiner), [1], nil),
             ("not while the second has not started", two, .add(joiner), [1], EtcdError.notEnoughStartedMembers),
             ("three of three", three, .add(joiner), [1, 2, 3], nil),
@@ -215,8 +215,8 @@ import Testing
     @Test func `the document we write is the form that real members accept`() throws {
         let membership = Membership(
             members: [
-                Member(id: MemberID(0xab), peerURLs: ["http://h:p"], name: "n", clientURLs: ["http://h:c"]),
-                Member(id: MemberID(0xcd), peerURLs: ["http://i:p"], isLearner: true),
+                MemberRecord(id: MemberID(0xab), peerURLs: ["http://h:p"], name: "n", clientURLs: ["http://h:c"]),
+                MemberRecord(id: MemberID(0xcd), peerURLs: ["http://i:p"], isLearner: true),
             ], removed: [MemberID(0xef)], version: ClusterVersion(3, 5))
         let expected = #"""
             {"Root":{"Path":"/","Children":{"0":{"Path":"/0","Children":{

@@ -44,7 +44,7 @@ import Wire
         Record(table: .meta, key: bytes("consistent_index"), value: bigEndian(9)),
         Record(table: .meta, key: bytes("term"), value: bigEndian(2)),
         Record(table: .meta, key: bytes("scheduledCompactRev"), value: RevisionKey.encode(Revision(main: 3))),
-        Record(table: .members, key: bytes("1"), value: Member(id: MemberID(1), peerURLs: ["http://a:1"], name: "a").json),
+        Record(table: .members, key: bytes("1"), value: MemberRecord(id: MemberID(1), peerURLs: ["http://a:1"], name: "a").json),
         Record(table: .membersRemoved, key: bytes("2"), value: bytes("removed")),
     ]
 

@@ -69,7 +69,7 @@ import Wire
             // 3.5.1 does not write published attributes into its database, a defect later mended.
             let mended = expected.firstIndex { $0.hasPrefix("members ") }
             let at = try #require(mended)
-            let member = Member(
+            let member = MemberRecord(
                 id: MemberID(13_195_394_291_058_371_180), peerURLs: ["http://127.0.0.1:2380"], name: "v1",
                 clientURLs: ["http://127.0.0.1:2379"])
             expected[at] = "members \(Hexadecimal.encode(bytes("b71f75320dc06a6c"))) \(Hexadecimal.encode(member.json))"

@@ -283,8 +283,8 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     @Test func `legacy entries: the two that matter, and the rest`() throws {
         let world = try TestWorld()
         var batch = StoreBatch(number: 1)
-        let me = Member(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
-        try world.state.membership.apply(.add(Member(id: me.id, peerURLs: me.peerURLs)), into: &batch)
+        let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
+        try world.state.membership.apply(.add(MemberRecord(id: me.id, peerURLs: me.peerURLs)), into: &batch)
         let published = world.apply(data: LegacyEntry.publish(requestID: 77, me).data).0
         #expect(published.requestID == 77 && world.state.membership[me.id] == me)
         // Byte for byte as real members propose it.
@@ -307,7 +307,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         let wrapped = InternalRaftRequest(kind: .v2(request), header: RequestHeader(id: 3)).encoded()
         #expect(world.apply(data: wrapped).0.effect == .clusterVersionChanged(ClusterVersion(3, 4), from: ClusterVersion(3, 5)))
         // Attributes of somebody unknown change nothing here.
-        let stranger = Member(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
+        let stranger = MemberRecord(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
         #expect(world.apply(data: LegacyEntry.publish(requestID: 1, stranger).data).0.effect == .none)
         #expect(world.state.membership[stranger.id] == nil)
     }
@@ -327,7 +327,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     @Test func `legacy entries are known by their form, since they end members of 3.7`() throws {
         func isLegacy(_ data: Bytes) -> Bool { LegacyEntry.isOne(data.rawSpan) }
-        let me = Member(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
+        let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
         #expect(isLegacy(LegacyEntry.publish(requestID: 77, me).data))
         #expect(isLegacy(LegacyEntry.clusterVersion(requestID: 5, ClusterVersion(3, 5)).data))
         let recorded = try Recorded.lines("log-3.5.1.txt").filter { $0[2] == "0" && $0[3] != "-" }
@@ -362,7 +362,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         }
         // A store that came from a member of 3.4 has neither.
         let members = [
-            Member(id: MemberID(7), peerURLs: ["http://p:1"]), Member(id: MemberID(8), peerURLs: ["http://p:2"], isLearner: true),
+            MemberRecord(id: MemberID(7), peerURLs: ["http://p:1"]), MemberRecord(id: MemberID(8), peerURLs: ["http://p:2"], isLearner: true),
         ]
         let document = Membership(members: members, removed: [], version: ClusterVersion(3, 6)).snapshotDocument
         try world.state.adopt(snapshotDocument: document, index: 20, term: 2)
@@ -382,7 +382,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             world.state.applyMembershipChange(
                 index: world.state.appliedIndex + 1, term: 2, data: change.encoded().rawSpan)
         }
-        let five = Member(id: MemberID(5), peerURLs: ["http://p:1"])
+        let five = MemberRecord(id: MemberID(5), peerURLs: ["http://p:1"])
         let add = RaftPB.ConfChange(id: 31, type: .init(rawValue: 0), nodeId: 5, context: five.additionContext)
         let accepted = apply(add)
         #expect(accepted.node == MemberID(5) && accepted.failure == nil && accepted.requestID == 31)
@@ -401,10 +401,10 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
     @Test func `an adopted document replaces the member tables`() throws {
         let world = try TestWorld()
         var batch = StoreBatch(number: 1)
-        try world.state.membership.apply(.add(Member(id: MemberID(1), peerURLs: ["old"])), into: &batch)
+        try world.state.membership.apply(.add(MemberRecord(id: MemberID(1), peerURLs: ["old"])), into: &batch)
         world.state.membership.setDowngrade(.init(isEnabled: true, target: "3.4.0"), into: &batch)
         let theirs = Membership(
-            members: [Member(id: MemberID(2), peerURLs: ["u"], name: "two")], removed: [MemberID(3)],
+            members: [MemberRecord(id: MemberID(2), peerURLs: ["u"], name: "two")], removed: [MemberID(3)],
             version: ClusterVersion(3, 5))
         try world.state.adopt(snapshotDocument: theirs.snapshotDocument, index: 500, term: 7)
         let restarted = try world.restarted()

@@ -144,7 +144,7 @@ enum RestoreCommand {
     }
 
     private static func writeLog(
-        _ site: BuildSite, _ own: Member, _ founders: FoundingMembers, _ index: LogIndex
+        _ site: BuildSite, _ own: MemberRecord, _ founders: FoundingMembers, _ index: LogIndex
     ) throws(CtlFailure) {
         let entries = founders.entries.enumerated().map {
             LogEntry(term: 1, index: LogIndex($0.offset + 1), kind: 1, data: $0.element)
@@ -154,7 +154,7 @@ enum RestoreCommand {
             LogIdentity(member: own.id, cluster: founders.cluster), entries,
             LogState(term: 1, vote: founders.members[0].id, commit: index),
             snapshot: LogSnapshot(index: index, term: 1, confState: confState))
-        var anonymous: [Member] = []
+        var anonymous: [MemberRecord] = []
         for var member in founders.members {
             // A member publishes its name when it starts.
             member.name = ""

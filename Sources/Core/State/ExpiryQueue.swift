@@ -31,7 +31,7 @@ extension Nanoseconds {
 }
 
 /// The time of a turn, as read by the shell.
-package struct Clock: Equatable, Sendable {
+package struct ApplyClock: Equatable, Sendable {
     package var now: Nanoseconds
     /// Seconds since 1970, for use outside the process.
     package var unixTime: Int64

@@ -42,7 +42,7 @@ package struct RecordCheck {
         case .alarm: return (try? AlarmMember(decoding: key)) != nil
         case .authUsers: return (try? User(decoding: value))?.name == key
         case .authRoles: return (try? Role(decoding: value))?.name == key
-        case .members: return Member(json: Bytes(value)) != nil
+        case .members: return MemberRecord(json: Bytes(value)) != nil
         case .membersRemoved: return MemberID(hexadecimal: String(decoding: key, as: UTF8.self)) != nil
         case .lease:
             guard let lease = try? LeasePB.Lease(decoding: value) else { return false }

@@ -64,9 +64,9 @@ struct BackupSource {
         throw last
     }
 
-    func identities() throws -> [Sealing.Identity] {
+    func identities() throws -> [AgeIdentity] {
         let path = values.text("identity")
-        return path.isEmpty ? [] : try Sealing.Identity.load(path)
+        return path.isEmpty ? [] : try AgeIdentity.load(path)
     }
 
     /// What the user asked for: a backup by name, or the cluster's state at a time or revision. `usually` decides when nothing was

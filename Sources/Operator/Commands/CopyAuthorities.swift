@@ -88,8 +88,8 @@ extension FleetCommand {
 
     fileprivate func importAuthorities() throws(FleetFailure) {
         guard let path = words.first, words.count == 1 else { throw FleetFailure(code: 2, text: "name one file, made by covey ca export") }
-        let identities: [Sealing.Identity]
-        do throws(Sealing.Identity.FileProblem) { identities = try Sealing.Identity.load(values.text("identity")) } catch {
+        let identities: [AgeIdentity]
+        do throws(Sealing.Identity.FileProblem) { identities = try AgeIdentity.load(values.text("identity")) } catch {
             throw FleetFailure(code: 2, text: "\(error)")
         }
         do throws(PKIError) {

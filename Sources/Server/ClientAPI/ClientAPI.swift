@@ -43,7 +43,7 @@ package final class ClientAPI {
     package typealias Unary = (Caller, RawSpan, Reply) -> Void
     package typealias Open = (Caller, any StreamOutlet) -> any ServiceStream
 
-    package let member: Member
+    package let member: ReplicaServer
     package let server: GRPCServer
     package private(set) var unary: [String: Unary] = [:]
     package private(set) var streams: [String: Open] = [:]
@@ -68,7 +68,7 @@ package final class ClientAPI {
 
     /// `accessLog`: where it is told who asks for which key; nil: nowhere. `tracer`: the same for traces.
     package init(
-        member: Member, server: GRPCServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
+        member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
         limits: ClientLimitRules = ClientLimitRules()
     ) {
         self.member = member

@@ -16,7 +16,7 @@ extension ClientAPI {
         add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             guard let urls = PeerURLs.validated(request.peerURLs) else { throw EtcdError.memberBadURLs }
-            let added = State.Member(
+            let added = MemberRecord(
                 id: .added(peerURLs: urls, unixTime: state.clock.unixTime), peerURLs: urls, isLearner: request.isLearner)
             try propose(.add(added), reply) { [unowned self] in
                 var response = MemberAddResponse()

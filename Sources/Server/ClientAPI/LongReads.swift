@@ -46,7 +46,7 @@ final class LongReads {
         var queued = 0
     }
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private unowned let server: GRPCServer
     private var open: [ObjectIdentifier: Open] = [:]
     /// What can continue, by connection; connections take turns.
@@ -63,7 +63,7 @@ final class LongReads {
     /// The answers to which these pieces belong. Without them, a compaction could delete what is still to be read.
     private var beingRead: [ObjectIdentifier: (rest: AnswerRest, pieces: Int)] = [:]
 
-    init(_ member: Member, _ server: GRPCServer) {
+    init(_ member: ReplicaServer, _ server: GRPCServer) {
         self.member = member
         self.server = server
     }

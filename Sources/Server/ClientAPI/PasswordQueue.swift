@@ -17,13 +17,13 @@ final class PasswordQueue {
     /// How many jobs the queue holds. A single client may fill it while nobody else waits.
     private static let waitingMax = 1_000
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private unowned let server: GRPCServer
     private let worker = Worker(name: "passwords")
     private var waiting = FairQueue<Job>(countMax: PasswordQueue.waitingMax)
     private var isBusy = false
 
-    init(_ member: Member, _ server: GRPCServer) {
+    init(_ member: ReplicaServer, _ server: GRPCServer) {
         self.member = member
         self.server = server
     }

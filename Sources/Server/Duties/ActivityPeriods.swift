@@ -6,9 +6,9 @@ import MVCC
 final class ActivityPeriods {
     private static let length = 3_600_000_000_000 / UInt64(PrefixActivity.periods)
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
 
-    init(_ member: Member) {
+    init(_ member: ReplicaServer) {
         self.member = member
         schedule()
     }

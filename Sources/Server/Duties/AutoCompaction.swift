@@ -17,7 +17,7 @@ package final class AutoCompaction {
     private static let hour: UInt64 = 3_600_000_000_000
     private static let revisionInterval: UInt64 = 300_000_000_000
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let rule: Rule
     private let report: (String, [(String, String)]) -> Void
     /// In periodic mode, the revisions at earlier looks, oldest first.
@@ -25,7 +25,7 @@ package final class AutoCompaction {
     private var sinceCompaction = 0
     private var lastCompacted: Int64 = 0
 
-    package init(_ member: Member, _ rule: Rule, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: ReplicaServer, _ rule: Rule, report: @escaping (String, [(String, String)]) -> Void) {
         self.member = member
         self.rule = rule
         self.report = report

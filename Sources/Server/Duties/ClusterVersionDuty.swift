@@ -13,14 +13,14 @@ package final class ClusterVersionDuty {
     private static let patience: UInt64 = 2_000_000_000
     private static let pause: UInt64 = 100_000_000
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let versions: MemberVersions
     private let downgradeInterval: UInt64
     private var isAsking = false
     private let report: (String, [(String, String)]) -> Void
 
     /// `downgradeInterval`: how often members are checked while the cluster is being downgraded; 0 for never.
-    package init(_ member: Member, downgradeInterval: UInt64, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: ReplicaServer, downgradeInterval: UInt64, report: @escaping (String, [(String, String)]) -> Void) {
         self.member = member
         self.downgradeInterval = downgradeInterval
         self.report = report
@@ -80,7 +80,7 @@ package final class ClusterVersionDuty {
     }
 }
 
-extension Member {
+extension ReplicaServer {
     fileprivate func propose(_ version: ClusterVersion, _ form: MembershipForm) {
         switch form {
         case .legacy: propose(LegacyEntry.clusterVersion(requestID: registerID(.body { _ in }), version))

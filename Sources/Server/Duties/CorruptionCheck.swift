@@ -46,7 +46,7 @@ package final class CorruptionCheck {
         self.report = report
     }
 
-    private var member: Member { api.member }
+    private var member: ReplicaServer { api.member }
 
     package func compareStores(every interval: UInt64) { schedule(interval, .stores) }
     package func compareCompactions(every interval: UInt64) { schedule(interval, .compactions) }
@@ -240,7 +240,7 @@ package final class CorruptionCheck {
 
     typealias Answered = (id: MemberID, answer: Result<Hash, PeerFailure>)
 
-    private var others: [State.Member] { api.state.membership.members.filter { $0.id != member.identity.member } }
+    private var others: [MemberRecord] { api.state.membership.members.filter { $0.id != member.identity.member } }
 
     /// Asks the other members for their hashes at a revision; each answers with a hash or a reason.
     private func ask(at revision: Int64, _ done: @escaping ([Answered]) -> Void) {

@@ -28,21 +28,21 @@ final class IndexSaving {
         var walk: IndexWalk
         let began: UInt64
 
-        init(_ member: Member) throws(StoreError) {
+        init(_ member: ReplicaServer) throws(StoreError) {
             (store, state, began) = (member.store, member.state, member.loop.now)
             file = try store.beginIndex()
             walk = state.kv.beginIndexWalk()
         }
     }
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let revisionsMin: Int
     private let bytesMin: Int
     private let report: (String, [(String, String)]) -> Void
     private let worker = Worker(name: "index", isModest: true)
 
     init(
-        _ member: Member, revisionsMin: Int = revisionsMin, bytesMin: Int = bytesMin,
+        _ member: ReplicaServer, revisionsMin: Int = revisionsMin, bytesMin: Int = bytesMin,
         _ report: @escaping (String, [(String, String)]) -> Void
     ) {
         self.member = member

@@ -13,11 +13,11 @@ final class MappedMemory {
     /// The allocator is locked while the heap is trimmed, so that is done only in every so many intervals.
     private static let intervalsPerTrim = 3
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private var intervals = 0
 
     /// Created when the member begins to serve.
-    init(_ member: Member) {
+    init(_ member: ReplicaServer) {
         self.member = member
         Self.letGoOfProgram()
         // By the first regular look, peers and clients have connected.

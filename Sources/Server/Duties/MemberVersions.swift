@@ -7,11 +7,11 @@ import State
 package final class MemberVersions {
     private static let timeout: UInt64 = 5_000_000_000
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     /// Called for members that cannot be asked.
     private let report: (String, [(String, String)]) -> Void
 
-    package init(_ member: Member, report: @escaping (String, [(String, String)]) -> Void) {
+    package init(_ member: ReplicaServer, report: @escaping (String, [(String, String)]) -> Void) {
         self.member = member
         self.report = report
     }

@@ -18,7 +18,7 @@ package final class Publication {
     /// One in this many looks asks the members; the others only check whether the cluster has a version meanwhile.
     private static let looksPerQuestion = 4
 
-    private let member: Member
+    private let member: ReplicaServer
     private let name: String
     private let clientURLs: [String]
     private let versions: MemberVersions
@@ -27,7 +27,7 @@ package final class Publication {
     private var form: MembershipForm?
     private var isDone = false
 
-    package init(_ member: Member, name: String, clientURLs: [String], done: @escaping () -> Void) {
+    package init(_ member: ReplicaServer, name: String, clientURLs: [String], done: @escaping () -> Void) {
         self.member = member
         self.name = name
         self.clientURLs = clientURLs

@@ -13,7 +13,7 @@ final class StoreScrubbing {
     /// The time for the first round, if the start has not read the records itself.
     private static let firstInterval: UInt64 = 3_600_000_000_000
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let interval: UInt64
     private var isReadOnce: Bool
     private let report: (String, [(String, String)]) -> Void
@@ -23,7 +23,7 @@ final class StoreScrubbing {
     private var records = 0
 
     init(
-        _ member: Member, every interval: UInt64, _ report: @escaping (String, [(String, String)]) -> Void,
+        _ member: ReplicaServer, every interval: UInt64, _ report: @escaping (String, [(String, String)]) -> Void,
         onDamage: @escaping (StoreDamage) -> Void
     ) {
         self.member = member

@@ -58,9 +58,9 @@ struct ReadWindows {
 
     /// Called when the member is about to leave its state alone for a while.
     @inline(__always)
-    mutating func show(_ member: Member) { if !windows.isEmpty { open(member) } }
+    mutating func show(_ member: ReplicaServer) { if !windows.isEmpty { open(member) } }
 
-    private mutating func open(_ member: Member) {
+    private mutating func open(_ member: ReplicaServer) {
         let (state, kv) = (member.state, member.state.kv)
         guard !member.isStopped, !member.isExpelled, !member.isLearner, member.longEntry == nil else { return kv.hide() }
         let facts = ShownState.Facts(

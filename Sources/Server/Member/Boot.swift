@@ -129,7 +129,7 @@ package struct BootDirectory {
         }
         var records: [LogEntry] = []
         for (number, i) in ids.indices.sorted(by: { ids[$0] < ids[$1] }).enumerated() {
-            let member = State.Member(id: ids[i], peerURLs: cluster.members[i].peerURLs, name: cluster.members[i].name)
+            let member = MemberRecord(id: ids[i], peerURLs: cluster.members[i].peerURLs, name: cluster.members[i].name)
             var change = RaftPB.ConfChange()
             change.type = .confChangeAddNode
             change.nodeId = ids[i].rawValue
@@ -162,13 +162,13 @@ package struct BootDirectory {
 package enum Boot {
     /// Opens the existing member in a directory.
     package static func open(
-        _ boot: BootDirectory, settings: Member.Settings, parts: StateParts, owner: DataOwner? = nil,
+        _ boot: BootDirectory, settings: ReplicaServer.Settings, parts: StateParts, owner: DataOwner? = nil,
         forceNewCluster: Bool = false, damage: DamageWatch = DamageWatch(), loop: EventLoop, note: (String) -> Void = { _ in }
-    ) throws(BootError) -> Member {
+    ) throws(BootError) -> ReplicaServer {
         let relay = CompletionRelay()
         let opened = try open(boot, parts, owner, settings.promiseFile, forceNewCluster, damage, loop, relay)
         for text in opened.notes { note(text) }
-        let member = Member(opened: opened, loop: loop, settings: settings)
+        let member = ReplicaServer(opened: opened, loop: loop, settings: settings)
         relay.member = member
         return member
     }
@@ -361,7 +361,7 @@ package enum Boot {
         let appended = Bootstrap.forceNewCluster(
             &restart, self: own, known: known.sorted(),
             addSelf: {
-                encoded(.confChangeAddNode, own, State.Member(id: own, peerURLs: ["http://localhost:2380"]).additionContext)
+                encoded(.confChangeAddNode, own, MemberRecord(id: own, peerURLs: ["http://localhost:2380"]).additionContext)
             },
             remove: { encoded(.confChangeRemoveNode, $0, nil) })
         for entry in appended {
@@ -377,5 +377,5 @@ package enum Boot {
 /// proposes.
 final class CompletionRelay: @unchecked Sendable {
     // Set once on the member's thread before the loop runs, and only read there afterwards.
-    weak var member: Member?
+    weak var member: ReplicaServer?
 }

@@ -16,7 +16,7 @@ extension BootDirectory {
         /// The store must have at least this entry, because the log begins behind it.
         var index: LogIndex
         /// According to the last snapshot and what follows it.
-        var members: [State.Member]
+        var members: [MemberRecord]
     }
 
     /// The process before this one has noted damage, or did not last a minute.
@@ -67,7 +67,7 @@ extension BootDirectory {
         } catch { throw .log(error) }
     }
 
-    private func members(_ identity: LogIdentity, _ snapshot: SnapFile?, _ entries: [LogEntry]) -> [State.Member] {
+    private func members(_ identity: LogIdentity, _ snapshot: SnapFile?, _ entries: [LogEntry]) -> [MemberRecord] {
         let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
         // Nothing in an empty store can be wrong.
         guard let state = try? StateMachine(InMemoryStore(), settings: settings, hasher: Bcrypt()) else { return [] }

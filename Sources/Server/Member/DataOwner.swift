@@ -30,7 +30,7 @@ package struct DataOwner: Sendable {
             + "fetch everything from the others: covey member rebuild \(name), or remove it and add it again with an empty directory"
     }
 
-    private func isForeign(_ found: LogIdentity, _ owner: State.Member?, _ members: Membership) -> Bool {
+    private func isForeign(_ found: LogIdentity, _ owner: MemberRecord?, _ members: Membership) -> Bool {
         if let cluster, cluster != found.cluster { return true }
         if let member { return member != found.member }
         guard let owner, owner.name != name, !owner.peerURLs.contains(where: peerURLs.contains) else { return false }
@@ -38,16 +38,16 @@ package struct DataOwner: Sendable {
     }
 
     /// The member that has this name at this address.
-    private func twin(_ members: Membership) -> State.Member? {
+    private func twin(_ members: Membership) -> MemberRecord? {
         members.members.first { $0.name == name && $0.peerURLs.contains(where: peerURLs.contains) }
     }
 
     private func own(_ members: Membership) -> String {
-        let known = State.Member(id: member ?? twin(members)?.id ?? .none, peerURLs: peerURLs, name: name)
+        let known = MemberRecord(id: member ?? twin(members)?.id ?? .none, peerURLs: peerURLs, name: name)
         return Self.words(known.id, known) + (cluster.map { " in cluster \($0)" } ?? "")
     }
 
-    private static func words(_ id: MemberID, _ known: State.Member?) -> String {
+    private static func words(_ id: MemberID, _ known: MemberRecord?) -> String {
         let place = known.map { " (\($0.name.isEmpty ? "without a name" : $0.name), \($0.peerURLs.joined(separator: ",")))" } ?? ""
         return "member \(id)\(place)"
     }

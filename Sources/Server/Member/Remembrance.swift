@@ -20,7 +20,7 @@ final class Remembrance {
     static let silent = "this member has lost what it had acknowledged"
     static let speaks = "this member has everything again"
 
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let own: NoteFile?
     private var noted: Promise?
     /// No entry was noted since the last heartbeat.
@@ -40,7 +40,7 @@ final class Remembrance {
     /// The term in the file on silence; nil when the member is not silent.
     private(set) var silentAfter: Term?
 
-    init(_ member: Member, silentAfter: Term?) {
+    init(_ member: ReplicaServer, silentAfter: Term?) {
         self.member = member
         self.silentAfter = silentAfter
         own = member.settings.promiseFile.isEmpty ? nil : NoteFile(member.settings.promiseFile)
@@ -143,7 +143,7 @@ final class Remembrance {
 
     // MARK: The others
 
-    private var others: [State.Member] { member.state.membership.members.filter { $0.id != member.identity.member } }
+    private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
     func begin() {
         let all = others
@@ -161,7 +161,7 @@ final class Remembrance {
     }
 
     /// Tells the other member this one's promise, and learns what it remembers.
-    private func ask(_ other: State.Member) {
+    private func ask(_ other: MemberRecord) {
         guard let transport = member.transport, asked.insert(other.id).inserted else { return }
         let promise = member.raft.promise.map(\.numbers) ?? []
         let body = ([member.identity.member.rawValue] + promise).map { String($0, radix: 16) }.joined(separator: " ")

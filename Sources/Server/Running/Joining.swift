@@ -12,7 +12,7 @@ import State
 /// What the other members said about the cluster.
 struct RemoteCluster {
     var id: ClusterID
-    var members: [State.Member]
+    var members: [MemberRecord]
 }
 
 final class Joining {
@@ -24,7 +24,7 @@ final class Joining {
     private let cluster: Flags.InitialCluster
     private let log: (String, [(String, String)]) -> Void
     /// The members of the cluster to join, with their present URLs. The log will show these URLs last.
-    private(set) var members: [State.Member] = []
+    private(set) var members: [MemberRecord] = []
     /// The highest cluster version that any member reported.
     private(set) var version: ClusterVersion?
 
@@ -68,7 +68,7 @@ final class Joining {
         guard response.status == 200, let text = response.cluster, let id = UInt64(text, radix: 16),
             let list = try? JSONValue(parsing: response.body), case .array(let items) = list
         else { return nil }
-        let members = items.compactMap { State.Member(json: Bytes($0.text().utf8)) }
+        let members = items.compactMap { MemberRecord(json: Bytes($0.text().utf8)) }
         guard members.count == items.count, !members.isEmpty else { return nil }
         return RemoteCluster(id: ClusterID(id), members: members)
     }

@@ -7,8 +7,8 @@ import State
 
 extension ServerConfiguration {
     /// `joinedAt`: the version of the cluster that the member has joined with this start.
-    func memberSettings(joinedAt version: ClusterVersion?) -> Member.Settings {
-        var settings = Member.Settings()
+    func memberSettings(joinedAt version: ClusterVersion?) -> ReplicaServer.Settings {
+        var settings = ReplicaServer.Settings()
         settings.name = name
         settings.dataDirectory = dataDirectory
         settings.snapshotCount = max(1, snapshotCount)

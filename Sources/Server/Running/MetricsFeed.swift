@@ -203,7 +203,7 @@ final class MetricsFeed {
         }
     }
 
-    private func refreshOwn(_ member: Member) {
+    private func refreshOwn(_ member: ReplicaServer) {
         let own = metrics.own
         own.turnDurationSeconds.set(member.turns.counts, sum: Double(member.turns.sum) / 1e9)
         for (backlog, count) in member.metrics.refusedWrites { advance(own.refusedWritesTotal(backlog.rawValue), to: count) }

@@ -35,10 +35,10 @@ final class RunningServer {
     private let nobody = NobodyAtHome()
     private var joining: Joining?
     private(set) lazy var storeCare = StoreCare(loop, logger)
-    private var joinedMembers: [State.Member] = []
+    private var joinedMembers: [MemberRecord] = []
     private var joinedVersion: ClusterVersion?
     private var discovery: Task<Void, Never>?
-    private var member: Member?
+    private var member: ReplicaServer?
     private var accessLog: AccessLog?
     private var tracer: Tracer?
     private var transport: PeerTransport?
@@ -326,7 +326,7 @@ final class RunningServer {
         if signer == nil { logger.warn("simple token is not cryptographically signed") }
         let settings = configuration.memberSettings(joinedAt: joinedVersion)
         let configuration = configuration
-        let member: Member
+        let member: ReplicaServer
         do throws(BootError) {
             member = try Boot.open(
                 directory, settings: settings,
@@ -441,7 +441,7 @@ final class RunningServer {
 
     // MARK: Clients
 
-    private func serve(_ member: Member, _ hasher: any PasswordHasher) {
+    private func serve(_ member: ReplicaServer, _ hasher: any PasswordHasher) {
         tracer = configuration.traces.map { Tracer($0, loop) { [weak self] in self?.log($0, $1) } }
         let server = GRPCServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
         self.server = server
@@ -596,7 +596,7 @@ final class RunningServer {
         }
     }
 
-    private func defragmentAtStart(_ member: Member) {
+    private func defragmentAtStart(_ member: ReplicaServer) {
         let threshold = configuration.bootstrapDefragThresholdMegabytes
         guard threshold > 0 else { return }
         let free = member.store.allocatedBytes - member.store.usedBytes

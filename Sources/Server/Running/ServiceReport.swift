@@ -7,11 +7,11 @@ import TLSEngine
 
 final class ServiceReport {
     private let manager = ServiceManager()
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private let certificates: [TLSContext]
     private var lastStatus = ""
 
-    init(_ member: Member, _ certificates: [TLSContext]) {
+    init(_ member: ReplicaServer, _ certificates: [TLSContext]) {
         self.member = member
         self.certificates = certificates
     }

@@ -89,7 +89,7 @@ final class StoreCare {
     }
 
     /// Called when the member serves. `stop`: hands over and ends the loop.
-    func begin(_ member: Member, scrubInterval: UInt64, stop: @escaping () -> Void) {
+    func begin(_ member: ReplicaServer, scrubInterval: UInt64, stop: @escaping () -> Void) {
         loop.schedule(after: Self.trialTime) { [weak self] in self?.end() }
         saving = IndexSaving(member) { [weak self] in self?.log(.info, $0, $1) }
         guard scrubInterval > 0 else { return }

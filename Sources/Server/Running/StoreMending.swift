@@ -32,7 +32,7 @@ final class StoreMending: NobodyAtHome {
     private let log: (String, [(String, String)]) -> Void
     private let done: (Outcome) -> Void
     private var transport: PeerTransport!
-    private var others: [State.Member] = []
+    private var others: [MemberRecord] = []
     private var place: BootDirectory.Place
     private var lists: [Bytes] = []
     private var asked = 0
@@ -62,7 +62,7 @@ final class StoreMending: NobodyAtHome {
         super.init()
         self.transport = transport(place.identity, self)
         // The list in the store is newer than the one of the last snapshot.
-        let stored = findings.members.compactMap { State.Member(json: $0) }
+        let stored = findings.members.compactMap { MemberRecord(json: $0) }
         others = (stored.isEmpty ? place.members : stored).filter { $0.id != place.identity.member && !$0.peerURLs.isEmpty }
     }
 
@@ -128,11 +128,11 @@ final class StoreMending: NobodyAtHome {
         }
     }
 
-    private func request(_ other: State.Member, _ path: String, _ body: String) -> PeerRequest {
+    private func request(_ other: MemberRecord, _ path: String, _ body: String) -> PeerRequest {
         PeerRequest(other.peerURLs, path, method: "POST", body: Bytes(body.utf8), cluster: place.identity.cluster, timeout: 3_000_000_000)
     }
 
-    private func note(_ other: State.Member, _ result: PeerResult) {
+    private func note(_ other: MemberRecord, _ result: PeerResult) {
         let problem: String
         switch result {
         case .success(let answer):

@@ -7,12 +7,12 @@ import Linux
 
 final class TracedCall: ToldCall {
     private let tracer: Tracer
-    private unowned let member: Member
+    private unowned let member: ReplicaServer
     private var span: TraceSpan
     private var work: TraceSpan?
     private let asksOthers: Bool
 
-    init(_ tracer: Tracer, _ member: Member, _ span: TraceSpan, _ work: TracedWork?, _ reply: Reply) {
+    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedWork?, _ reply: Reply) {
         self.tracer = tracer
         self.member = member
         self.span = span

@@ -21,7 +21,7 @@ package struct Recipient: Hashable, Sendable, CustomStringConvertible {
 }
 
 /// The secret key: `AGE-SECRET-KEY-1...`. Its text has to be asked for, so that nobody prints it by accident.
-package struct Identity: Sendable, CustomStringConvertible {
+package struct AgeIdentity: Sendable, CustomStringConvertible {
     let key: [UInt8]
     package let recipient: Recipient
 
@@ -30,7 +30,7 @@ package struct Identity: Sendable, CustomStringConvertible {
         recipient = Recipient(key: X25519.publicKey(of: key))
     }
 
-    package static func generate() -> Identity { Identity(key: SecureRandom.bytes(32)) }
+    package static func generate() -> AgeIdentity { AgeIdentity(key: SecureRandom.bytes(32)) }
 
     package init?(_ text: String) {
         guard let key = IdentityText.key(text) else { return nil }
@@ -60,7 +60,7 @@ package struct Identity: Sendable, CustomStringConvertible {
     }
 
     /// Reads all keys in a file of `age-keygen`.
-    package static func load(_ path: String) throws(FileProblem) -> [Identity] {
+    package static func load(_ path: String) throws(FileProblem) -> [AgeIdentity] {
         let file: KeyFile.Contents
         do throws(PKIError) { file = try KeyFile.read(path) } catch { throw .unreadable(error) }
         if file.mode & 0o077 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
@@ -69,7 +69,7 @@ package struct Identity: Sendable, CustomStringConvertible {
             keys = try IdentityText.keys(file: String(decoding: file.bytes, as: UTF8.self))
         } catch { throw .badLine(path: path, line: error.number) }
         if keys.isEmpty { throw .empty(path: path) }
-        return keys.map { Identity(key: $0) }
+        return keys.map { AgeIdentity(key: $0) }
     }
 }
 

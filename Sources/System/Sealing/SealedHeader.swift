@@ -93,7 +93,7 @@ struct SealedHeader {
     }
 
     /// `text`: the exact bytes of the header, including the three dashes.
-    func fileKey(_ identities: [Identity], text: [UInt8]) throws(SealError) -> [UInt8] {
+    func fileKey(_ identities: [AgeIdentity], text: [UInt8]) throws(SealError) -> [UInt8] {
         for stanza in stanzas where stanza.arguments.first == "X25519" {
             guard stanza.arguments.count == 2, let share = Self.decoded(stanza.arguments[1][...]), share.count == 32,
                 stanza.body.count == 32

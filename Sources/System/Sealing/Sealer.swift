@@ -53,13 +53,13 @@ package final class Sealer {
 }
 
 package final class Unsealer {
-    private let identities: [Identity]
+    private let identities: [AgeIdentity]
     private var box: ChaChaBox?
     private var pending: [UInt8] = []
     private var start = 0
     private var piece: UInt64 = 0
 
-    package init(_ identities: [Identity]) { self.identities = identities }
+    package init(_ identities: [AgeIdentity]) { self.identities = identities }
 
     /// Appends only data that has been verified.
     package func open(_ bytes: RawSpan, into output: inout [UInt8]) throws(SealError) {

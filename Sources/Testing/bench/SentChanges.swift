@@ -23,7 +23,7 @@ enum SentChanges {
                 }
                 let history = BackupHistory(cluster: "bench", id: header.clusterId)
                 let order = ChangeRecorder.Order(
-                    history, host: "bench", programVersion: "", recipients: [Identity.generate().recipient], everySeconds: 1,
+                    history, host: "bench", programVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
                     ClusterClock(),
                     endpoint: endpoint)
                 let target = TargetThread(TargetSettings(name: "bench", place: .folder(folder)))

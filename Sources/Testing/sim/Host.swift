@@ -187,7 +187,7 @@ final class Host {
     }
 
     func setClock() {
-        node?.state.clock = State.Clock(now: Nanoseconds(now), unixTime: 1_700_000_000 + Int64(world.now / 1_000_000))
+        node?.state.clock = ApplyClock(now: Nanoseconds(now), unixTime: 1_700_000_000 + Int64(world.now / 1_000_000))
     }
 
     func receive(_ message: Message) {
@@ -230,7 +230,7 @@ final class Host {
     func propose(_ kind: ConfChange.Kind, _ member: MemberID) {
         guard let node else { return }
         let known = node.state.membership[member]
-        let newcomer = State.Member(id: member, peerURLs: ["http://\(member):2380"], isLearner: kind == .addLearnerNode)
+        let newcomer = MemberRecord(id: member, peerURLs: ["http://\(member):2380"], isLearner: kind == .addLearnerNode)
         let change: Membership.Change =
             switch kind {
             case .removeNode: .remove(member)

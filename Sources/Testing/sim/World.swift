@@ -103,7 +103,7 @@ final class World {
     private func found() {
         for _ in 0..<plan.voters { addHost() }
         let entries = hosts.enumerated().map { position, host in
-            let member = State.Member(id: host.id, peerURLs: ["http://\(host.id):2380"])
+            let member = MemberRecord(id: host.id, peerURLs: ["http://\(host.id):2380"])
             let change = RaftPB.ConfChange(type: .confChangeAddNode, nodeId: host.id.rawValue, context: member.additionContext)
             return Entry(term: 1, index: LogIndex(position + 1), kind: .confChange, data: change.encoded())
         }

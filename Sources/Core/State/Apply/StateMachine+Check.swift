@@ -41,7 +41,7 @@ extension StateMachine {
         guard let request = LegacyEntry.request(in: data) else { return false }
         if request.method == "PUT", request.path == "/0/version" { return canRise(to: request.val) }
         guard request.method == "PUT", let id = memberPublished(request.path) else { return true }
-        var member = Member(id: id, peerURLs: [])
+        var member = MemberRecord(id: id, peerURLs: [])
         return isKnown(id) && member.publish(attributesJSON: Bytes(request.val.utf8))
     }
 

@@ -70,7 +70,7 @@ extension StateMachine {
                 }
             }
         } else if let id = memberPublished(request.path) {
-            var member = membership[id] ?? Member(id: id, peerURLs: [])
+            var member = membership[id] ?? MemberRecord(id: id, peerURLs: [])
             guard member.publish(attributesJSON: Bytes(request.val.utf8)) else {
                 return Applied(requestID: request.id, effect: .halt(.undecodableEntry(index: index)))
             }
@@ -115,7 +115,7 @@ package struct LegacyEntry {
         return request.path.hasPrefix("/1/") ? String(request.path.dropFirst(2)) : nil
     }
 
-    package static func publish(requestID: UInt64, _ member: Member) -> LegacyEntry {
+    package static func publish(requestID: UInt64, _ member: MemberRecord) -> LegacyEntry {
         put(requestID, "/0/members/\(member.id)/attributes", String(decoding: member.attributesJSON, as: UTF8.self))
     }
 

@@ -48,7 +48,7 @@ package final class StateMachine {
     package private(set) var appliedTerm: Term
 
     /// The member sets this once a turn: the time for leases and tokens, and raft's term for headers.
-    package var clock = Clock()
+    package var clock = ApplyClock()
     package var raftTerm: Term = 0
 
     /// The answer of an entry is cut at this weight. Who lowers it must take `answerRest` after each entry that is awaited.

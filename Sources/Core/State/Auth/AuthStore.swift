@@ -214,7 +214,7 @@ package final class AuthStore {
     /// Applies an authentication, whose password the proposer has checked. A simple token becomes valid on every member. A signed
     /// token is only created where the client waits (`isAwaited`), because members need not remember it.
     package func authenticate(
-        name: AnyText, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: Clock
+        name: AnyText, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: ApplyClock
     ) throws(GRPCStatus) -> String {
         guard isEnabled else { throw EtcdError.authNotEnabled }
         guard let user = users[name.bytes] else { throw EtcdError.authFailed }
@@ -233,7 +233,7 @@ package final class AuthStore {
 
     /// The user who presents this token; nil when it is unknown. A simple token counts as of the current auth revision. A token
     /// that names an index not applied yet may still become valid: see `SimpleTokens.index`.
-    package func identify(token: Bytes, clock: Clock) -> Identity? {
+    package func identify(token: Bytes, clock: ApplyClock) -> Identity? {
         if let signer { return signer.verify(token, unixTime: clock.unixTime) }
         return tokens.user(of: token, now: clock.now).map { Identity(user: $0, authRevision: revision) }
     }

@@ -6,17 +6,17 @@ import Wire
 
 package struct FoundingMembers: Sendable {
     /// The members, sorted by id like their entries.
-    package let members: [Member]
+    package let members: [MemberRecord]
 
     package init(token: String, members: [(name: String, peerURLs: [String])]) {
         self.members = members.map {
-            Member(id: .atBootstrap(peerURLs: $0.peerURLs, token: token), peerURLs: $0.peerURLs, name: $0.name)
+            MemberRecord(id: .atBootstrap(peerURLs: $0.peerURLs, token: token), peerURLs: $0.peerURLs, name: $0.name)
         }.sorted { $0.id < $1.id }
     }
 
     package var cluster: ClusterID { ClusterID(bootstrapMembers: members.map(\.id)) }
 
-    package func member(named name: String) -> Member? { members.first { $0.name == name } }
+    package func member(named name: String) -> MemberRecord? { members.first { $0.name == name } }
 
     /// The data of the membership entries 1, 2 and so on of term 1.
     package var entries: [Bytes] {

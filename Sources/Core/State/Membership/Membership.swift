@@ -23,7 +23,7 @@ package struct Membership {
 
     /// The change in a configuration entry.
     package enum Change: Equatable, Sendable, CustomStringConvertible {
-        case add(Member)
+        case add(MemberRecord)
         /// Turns a learner into a voter.
         case promote(MemberID)
         case remove(MemberID)
@@ -51,7 +51,7 @@ package struct Membership {
     package static let learnersMaxDefault = 1
 
     package let learnersMax: Int
-    private var byID: [MemberID: Member] = [:]
+    private var byID: [MemberID: MemberRecord] = [:]
     package private(set) var removed: Set<MemberID> = []
     package private(set) var version: ClusterVersion?
     package private(set) var downgrade = Downgrade()
@@ -60,7 +60,7 @@ package struct Membership {
 
     /// Replaces everything with the content of a snapshot's document.
     package init(
-        learnersMax: Int = learnersMaxDefault, members: [Member], removed: Set<MemberID>, version: ClusterVersion?,
+        learnersMax: Int = learnersMaxDefault, members: [MemberRecord], removed: Set<MemberID>, version: ClusterVersion?,
         downgrade: Downgrade = Downgrade()
     ) {
         self.learnersMax = learnersMax
@@ -71,9 +71,9 @@ package struct Membership {
     }
 
     /// The members, sorted by id.
-    package var members: [Member] { byID.values.sorted { $0.id < $1.id } }
-    package var voters: [Member] { members.filter { !$0.isLearner } }
-    package subscript(id: MemberID) -> Member? { byID[id] }
+    package var members: [MemberRecord] { byID.values.sorted { $0.id < $1.id } }
+    package var voters: [MemberRecord] { members.filter { !$0.isLearner } }
+    package subscript(id: MemberID) -> MemberRecord? { byID[id] }
 
     // MARK: configuration changes
 
@@ -206,7 +206,7 @@ package struct Membership {
         self = Membership(learnersMax: learnersMax)
         var failure: RestoreError?
         view.scan(.members, from: [], to: nil) { key, value in
-            guard let member = Member(json: Bytes(value)) else {
+            guard let member = MemberRecord(json: Bytes(value)) else {
                 failure = .badRecord(.members, Bytes(key))
                 return false
             }
@@ -242,7 +242,7 @@ package struct Membership {
         putStorageVersion(into: &batch)
     }
 
-    private mutating func put(_ member: Member, into batch: inout StoreBatch) {
+    private mutating func put(_ member: MemberRecord, into batch: inout StoreBatch) {
         byID[member.id] = member
         batch.put(.members, Membership.storeKey(member.id), member.json)
     }

@@ -62,7 +62,7 @@ extension Membership {
         guard let root = document["Root"], let base = root.child("0") else { throw .noRoot }
         if let users = root.child("1"), !users.children.isEmpty { throw .holdsUserData }
 
-        var members: [Member] = []
+        var members: [MemberRecord] = []
         for (name, node) in base.child("members")?.children ?? [] {
             members.append(try Membership.member(name, node))
         }
@@ -79,14 +79,14 @@ extension Membership {
         self.init(learnersMax: learnersMax, members: members, removed: removed, version: version)
     }
 
-    private static func member(_ name: String, _ node: JSONValue) throws(SnapshotDocumentError) -> Member {
+    private static func member(_ name: String, _ node: JSONValue) throws(SnapshotDocumentError) -> MemberRecord {
         let damaged = SnapshotDocumentError.badMember(path: "/0/members/\(name)")
         guard let id = MemberID(hexadecimal: name),
             let raftText = node.child("raftAttributes")?.string("Value"),
             let raft = GoJSON.parse(Bytes(raftText.utf8)), let peerURLs = raft.strings("peerURLs"),
             let isLearner = raft.flag("isLearner")
         else { throw damaged }
-        var member = Member(id: id, peerURLs: peerURLs, isLearner: isLearner)
+        var member = MemberRecord(id: id, peerURLs: peerURLs, isLearner: isLearner)
         if let text = node.child("attributes")?.string("Value") {
             guard member.publish(attributesJSON: Bytes(text.utf8)) else { throw damaged }
         }

@@ -31,7 +31,7 @@ enum Backlog: String, CaseIterable {
     }
 }
 
-extension Member {
+extension ReplicaServer {
     /// Where too much is waiting; nil while all is well. Checked at each write.
     var backlog: Backlog? {
         if waiters.count > Backlog.outcomesMax { return .outcomes }

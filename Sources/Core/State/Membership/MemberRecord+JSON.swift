@@ -8,7 +8,7 @@
 import Foundations
 import JSON
 
-extension Member {
+extension MemberRecord {
     package var json: Bytes {
         GoJSON.object { writer in
             writer.name("id")
@@ -43,7 +43,7 @@ extension Member {
     /// The context of an entry that changes URLs. It also says whether the member is a learner, because releases before 3.5.30 take
     /// the whole description from it.
     package static func updateContext(_ id: MemberID, peerURLs: [String], isLearner: Bool) -> Bytes {
-        Member(id: id, peerURLs: peerURLs, isLearner: isLearner).json
+        MemberRecord(id: id, peerURLs: peerURLs, isLearner: isLearner).json
     }
 
     /// The document that a member publishes as its attributes.
@@ -88,7 +88,7 @@ extension Membership.Change {
             self = .remove(node)
             return
         }
-        guard let member = Member(json: context), member.id == node,
+        guard let member = MemberRecord(json: context), member.id == node,
             let isPromote = GoJSON.parse(context)?.flag("isPromote")
         else { return nil }
         switch kind {
@@ -102,9 +102,9 @@ extension Membership.Change {
     package func entry(isLearner: Bool) -> (kind: Int32, context: Bytes?) {
         switch self {
         case .add(let member): (member.isLearner ? 3 : 0, member.additionContext)
-        case .promote(let id): (0, Member.promotionContext(id))
+        case .promote(let id): (0, MemberRecord.promotionContext(id))
         case .remove: (1, nil)
-        case .update(let id, let peerURLs): (2, Member.updateContext(id, peerURLs: peerURLs, isLearner: isLearner))
+        case .update(let id, let peerURLs): (2, MemberRecord.updateContext(id, peerURLs: peerURLs, isLearner: isLearner))
         }
     }
 }

@@ -9,7 +9,7 @@ import Levels
 import Raft
 import State
 
-extension Member {
+extension ReplicaServer {
     /// The entry that the next .snap file must cover soon; 0 when there is none.
     var snapshotNeeded: LogIndex { max(snapshotNeededAt, isFreeOfOldest ? legacyIndex : 0) }
 

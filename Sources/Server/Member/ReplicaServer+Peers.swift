@@ -5,7 +5,7 @@ import Raft
 import State
 import Wire
 
-extension Member: PeerTransportOwner {
+extension ReplicaServer: PeerTransportOwner {
     package func received(_ message: Message) {
         guard !isStopped, !takesNoMore(message) else { return }
         var message = message
@@ -56,7 +56,7 @@ extension Member: PeerTransportOwner {
     /// over first, to the proposer if there is nobody else. It proposes its removal once the others know the new leader and earlier
     /// messages have been forwarded.
     private func holdOwnRemoval(_ message: inout Message) {
-        guard heldRemovals.count < Member.heldRemovalsMax, message.entries.contains(where: removesSelf),
+        guard heldRemovals.count < ReplicaServer.heldRemovalsMax, message.entries.contains(where: removesSelf),
             let next = successor(of: identity.member, except: message.from) ?? successor(of: identity.member)
         else { return }
         for entry in message.entries where removesSelf(entry) {

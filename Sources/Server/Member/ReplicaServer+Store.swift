@@ -13,7 +13,7 @@ import Replica
 import State
 import Wire
 
-extension Member {
+extension ReplicaServer {
     /// Reports the times of writes and commits to the metrics. Must be called again when the store was replaced.
     func watchDisk() {
         guard let families else { return }
@@ -129,7 +129,7 @@ extension Member {
         let kept = isAlone ? 64 : settings.catchUpEntries
         // Forgets many entries at once, but fewer when the settings keep only few.
         let step = isAlone ? 1_000 : min(1_000, settings.catchUpEntries)
-        let bytes = connectedPeers.isEmpty ? Member.unsentBytesMost : Member.catchUpBytesMost
+        let bytes = connectedPeers.isEmpty ? ReplicaServer.unsentBytesMost : ReplicaServer.catchUpBytesMost
         if let index = core.batches.forgettable(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
     }
 

@@ -2,7 +2,7 @@
 
 import Foundations
 
-package struct Member: Hashable, Sendable {
+package struct MemberRecord: Hashable, Sendable {
     package var id: MemberID
     package var peerURLs: [String]
     package var isLearner: Bool

@@ -37,7 +37,7 @@ struct SlowRequestLimit {
     }
 }
 
-extension Member {
+extension ReplicaServer {
     /// Notes that applying `data` answered `waiter` with this many bytes.
     func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, answer: Int) {
         // Every put comes through here, so the clock is read only when the request may have been slow.

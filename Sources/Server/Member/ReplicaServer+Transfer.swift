@@ -56,7 +56,7 @@ final class StoreImage: DatabaseSource, @unchecked Sendable {
     func next(_ bytesMax: Int) -> Bytes? { image.next(bytesMax) }
 }
 
-extension Member {
+extension ReplicaServer {
     // MARK: Sending
 
     func sendStore(_ message: Message) {

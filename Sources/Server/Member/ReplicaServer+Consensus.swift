@@ -14,7 +14,7 @@ import Replica
 import State
 import Wire
 
-extension Member {
+extension ReplicaServer {
     func drive() {
         catchBreath()
         goOnApplying()

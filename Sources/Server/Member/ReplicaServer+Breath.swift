@@ -23,7 +23,7 @@ struct HeldBreath {
     var halt: String?
 }
 
-extension Member {
+extension ReplicaServer {
     func breathe() {
         if restFromLongEntry() { return }
         let now = Linux.Clock.monotonic()

@@ -5,7 +5,7 @@ import GRPC
 import Raft
 import Replica
 
-extension Member {
+extension ReplicaServer {
     private static let waitingMax = 100_000
     private static let retryInterval: UInt64 = 500_000_000
 
@@ -16,7 +16,7 @@ extension Member {
     package func linearizable(_ body: @escaping (GRPCStatus?) -> Void) {
         guard !isStopped, !isExpelled else { return body(EtcdError.stopped) }
         if readsAtOnce { return body(nil) }
-        guard core.reads.waitingCount < Member.waitingMax else { return body(EtcdError.tooManyRequests) }
+        guard core.reads.waitingCount < ReplicaServer.waitingMax else { return body(EtcdError.tooManyRequests) }
         core.reads.add((loop.now, body))
         loop.turnAgain()
     }
@@ -75,13 +75,13 @@ extension Member {
         for read in core.reads.takeExpired(before: now - min(now, settings.requestTimeout)) {
             read.body(timeoutReason(started: read.started))
         }
-        for token in retryReads(askedBefore: now - min(now, Member.retryInterval)) {
+        for token in retryReads(askedBefore: now - min(now, ReplicaServer.retryInterval)) {
             metrics.slowReadIndexes += 1
             warn(
                 "waiting for ReadIndex response took too long, retrying",
                 [
                     ("sent-request-id", Hexadecimal.encode(token)),
-                    ("retry-timeout", SlowRequest.shown(Member.retryInterval)),
+                    ("retry-timeout", SlowRequest.shown(ReplicaServer.retryInterval)),
                 ])
         }
     }

@@ -23,7 +23,7 @@ final class LongEntry {
 
     let entry: Entry
     let request: LoggedRequest
-    let waiter: Member.Waiter?
+    let waiter: ReplicaServer.Waiter?
     fileprivate var work: AlternatingWork!
     fileprivate var result = Applied()
     fileprivate var output: Bytes = []
@@ -34,12 +34,12 @@ final class LongEntry {
     /// one, and for the keys of a large lease all at once that took 30 ms.
     fileprivate var largeBlock: Bytes = []
 
-    fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: Member.Waiter?) {
+    fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: ReplicaServer.Waiter?) {
         (self.entry, self.request, self.waiter) = (entry, request, waiter)
     }
 }
 
-extension Member {
+extension ReplicaServer {
     /// Prepares an entry if it is a long one.
     func beginLongEntry(_ entry: Entry, _ request: LoggedRequest) -> Bool {
         guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= LongEntry.keysMin else { return false }

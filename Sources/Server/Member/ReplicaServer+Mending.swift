@@ -8,7 +8,7 @@ import Foundations
 import Raft
 import State
 
-extension Member {
+extension ReplicaServer {
     /// Raft takes a snapshot for the word of a leader. One that was only asked for says so, and no running member looks at it.
     static let mendingMark = Bytes("mend".utf8)
 

@@ -29,7 +29,7 @@ import State
 import Telemetry
 import Wire
 
-package final class Member {
+package final class ReplicaServer {
     package struct Settings: Sendable {
         package var name = "default"
         package var dataDirectory = ""
@@ -404,7 +404,7 @@ package final class Member {
     @discardableResult
     func setClock() -> UInt64 {
         let wall = Linux.Clock.wall(), now = Linux.Clock.monotonic()
-        state.clock = State.Clock(now: Nanoseconds(now), unixTime: Int64(wall / 1_000_000_000))
+        state.clock = ApplyClock(now: Nanoseconds(now), unixTime: Int64(wall / 1_000_000_000))
         return now
     }
 
