@@ -75,7 +75,7 @@ fuzz: release ## feed generated garbage to the decoders and to a whole cluster: 
 	Tests/Fuzz/run.sh $(or $(TARGET),all) $(or $(SECONDS),60)
 
 soak: release ## run clusters under faults, also mixed with etcd: make soak SECONDS=1800 SEED=1
-	.deps/venv/bin/python Tests/BlackBox/soak.py --seconds $(or $(SECONDS),1800) $(if $(SEED),--seed $(SEED))
+	.deps/venv/bin/python Tests/Integration/soak.py --seconds $(or $(SECONDS),1800) $(if $(SEED),--seed $(SEED))
 
 sanitize: deps ## run the tests under the address and thread sanitizers
 	Tests/sanitize.sh
@@ -113,8 +113,8 @@ lint: ## check the layout of the source
 format: ## correct the layout of the source
 	swift format --in-place --recursive --parallel Sources Tests Package.swift
 
-proto: deps ## regenerate Sources/Core/Wire/Generated from the .proto files
-	Sources/Core/Wire/Protos/generate.sh
+proto: deps ## regenerate Sources/Base/Protobuf/Generated from the .proto files
+	Sources/Base/Protobuf/Protos/generate.sh
 
 clean: ## remove everything that was built
 	rm -rf .build

@@ -1,6 +1,5 @@
 // swift-tools-version: 6.2
-// One helper per ring sets the path, the flags and, by convention, what a target may import.
-// Ring purity (Core imports no C, no socket, no clock) is checked by Tests/TidyTests.
+// The modules, by subsystem. docs/ARCHITECTURE.md has the dependency graph, and Tests/Unit/Lint checks which modules are pure.
 import PackageDescription
 
 let everywhere: [SwiftSetting] = [
@@ -15,31 +14,25 @@ let forTests: [SwiftSetting] = [
     .swiftLanguageMode(.v6), .treatAllWarnings(as: .error), .enableExperimentalFeature("Lifetimes"),
 ]
 
-/// Pure values: input in, actions out. May depend on Core only.
-func core(_ name: String, _ dependencies: [Target.Dependency] = [], exclude: [String] = []) -> Target {
-    .target(
-        name: name, dependencies: dependencies, path: "Sources/Core/\(name)", exclude: exclude, swiftSettings: everywhere)
+/// A library of the product.
+func module(
+    _ name: String, _ path: String, _ dependencies: [Target.Dependency], exclude: [String] = [], resources: [Resource]? = nil
+) -> Target {
+    .target(name: name, dependencies: dependencies, path: path, exclude: exclude, resources: resources, swiftSettings: everywhere)
 }
 
-/// Performs actions: sockets, files, libraries. The only ring with C and unsafe code.
-func system(_ name: String, _ dependencies: [Target.Dependency] = []) -> Target {
-    .target(name: name, dependencies: dependencies, path: "Sources/System/\(name)", swiftSettings: everywhere)
+/// An executable.
+func tool(_ name: String, _ path: String, _ dependencies: [Target.Dependency]) -> Target {
+    .executableTarget(name: name, dependencies: dependencies, path: path, swiftSettings: everywhere)
 }
 
-/// Wiring and programs.
-func outer(_ name: String, _ path: String, _ dependencies: [Target.Dependency] = []) -> Target {
-    .target(name: name, dependencies: dependencies, path: "Sources/\(path)", swiftSettings: everywhere)
+/// A library that tests share.
+func support(_ name: String, _ path: String, _ dependencies: [Target.Dependency]) -> Target {
+    .target(name: name, dependencies: dependencies, path: path, swiftSettings: forTests)
 }
 
-func program(_ name: String, _ path: String, _ dependencies: [Target.Dependency] = []) -> Target {
-    .executableTarget(name: name, dependencies: dependencies, path: "Sources/\(path)", swiftSettings: everywhere)
-}
-
-func tests(_ name: String, _ dependencies: [Target.Dependency], data: Bool = false) -> Target {
-    .testTarget(
-        name: name, dependencies: dependencies, path: "Tests/\(name)",
-        exclude: data ? ["Data"] : [],
-        swiftSettings: forTests)
+func tests(_ name: String, _ path: String, _ dependencies: [Target.Dependency], data: Bool = false) -> Target {
+    .testTarget(name: name, dependencies: dependencies, path: path, exclude: data ? ["Data"] : [], swiftSettings: forTests)
 }
 
 /// A C library of the machine, found by pkg-config; its module map and small inline shims live in Sources/C.
@@ -67,202 +60,181 @@ let package = Package(
         library("CCrypt", "libcrypt", "libcrypt-dev"),
         library("CZstandard", "libzstd", "libzstd-dev"),
 
-        // Core
-        core("Foundations"),
-        core("Wire", ["Foundations"], exclude: ["Protos"]),
-        core("JSON", ["Foundations", "Wire"]),
-        core("Levels", ["Foundations"]),
-        core("HTTP1", ["Foundations"]),
-        core("GRPC", ["Foundations"]),
-        core("Raft", ["Foundations"]),
-        core("PeerWire", ["Foundations", "Wire", "Raft"]),
-        core("MVCC", ["Foundations", "Wire"]),
-        core("State", ["Foundations", "Levels", "Wire", "JSON", "GRPC", "MVCC"]),
-        core("FileFormats", ["Foundations", "Wire"]),
-        core("Replica", ["Foundations", "GRPC", "Raft", "MVCC", "State", "FileFormats"]),
-        core("Flags", ["Foundations", "Levels"]),
-        core("Backups", ["Foundations", "Wire", "JSON"]),
-        core("Rescue", ["Foundations", "JSON"]),
-        core("Inventory", ["Foundations", "Flags", "JSON", "FileFormats", "Backups"]),
-        core("Rendering", ["Foundations", "Flags", "JSON", "Inventory"]),
-        core("Rules", ["Foundations", "Levels", "Flags", "JSON", "Wire", "FileFormats", "Inventory", "Backups"]),
+        // Base
+        module("Primitives", "Sources/Base/Primitives", []),
+        module("Protobuf", "Sources/Base/Protobuf", ["Primitives"], exclude: ["Protos"]),
+        module("JSON", "Sources/Base/JSON", ["Primitives", "Protobuf"]),
+        module("CLI", "Sources/Base/CLI", ["Primitives"]),
+        module("Linux", "Sources/Base/Linux", ["CLinux", "Primitives"]),
+        module("Telemetry", "Sources/Base/Telemetry", ["JSON", "Linux", "Primitives"]),
+        module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "JSON", "Linux", "Primitives"]),
+        module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
+        module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),
+        module("Zstandard", "Sources/Base/Zstandard", ["CZstandard", "Primitives"]),
 
-        // System
-        system("Linux", ["Foundations", "CLinux"]),
-        system("Telemetry", ["Foundations", "JSON", "Linux"]),
-        system("TLSEngine", ["Foundations", "Linux", "CLinux", "PKI", "COpenSSL"]),
-        system("HTTP2Engine", ["Foundations", "GRPC", "CNghttp2"]),
-        system(
-            "Connections",
-            [
-                "Foundations", "GRPC", "HTTP1", "Linux", "CLinux", "Telemetry", "TLSEngine", "HTTP2Engine",
-            ]),
-        system("LMDBStore", ["Foundations", "MVCC", "FileFormats", "Linux", "CLMDB", "CLinux"]),
-        system("DiskLog", ["Foundations", "FileFormats", "Linux"]),
-        system("Passwords", ["Foundations", "State", "CCrypt"]),
-        system("PKI", ["Foundations", "JSON", "Linux", "CLinux", "COpenSSL"]),
-        system("CleanExit", ["COpenSSL"]),
-        system("Zstandard", ["Foundations", "CZstandard"]),
-        system("Sealing", ["Foundations", "Backups", "PKI", "COpenSSL"]),
-        system(
-            "BackupTargets",
-            ["Foundations", "Backups", "HTTP1", "Linux", "CLinux", "Connections", "TLSEngine", "PKI", "COpenSSL"]),
-        system("YAML", ["Foundations", "CYAML"]),
-        system("Systemd", ["Foundations", "Linux", "CSystemd"]),
+        // Net
+        module("HTTP1", "Sources/Net/HTTP1", ["Primitives"]),
+        module("HTTP2", "Sources/Net/HTTP2", ["CNghttp2", "GRPC", "Primitives"]),
+        module("TLS", "Sources/Net/TLS", ["CLinux", "COpenSSL", "Crypto", "Linux", "Primitives"]),
+        module("GRPC", "Sources/Net/GRPC", ["Primitives"]),
+        module("Transport", "Sources/Net/Transport", ["CLinux", "Crypto", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS"]),
 
-        // Outer rings
-        outer(
-            "Server", "Server",
+        // Store
+        module("Raft", "Sources/Store/Raft", ["Primitives"]),
+        module("MVCC", "Sources/Store/MVCC", ["Primitives", "Protobuf"]),
+        module("StateMachine", "Sources/Store/StateMachine", ["Compatibility", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
+        module("Compatibility", "Sources/Store/Compatibility", []),
+        module("Formats", "Sources/Store/Formats", ["Primitives"]),
+        module("WAL", "Sources/Store/WAL", ["CLinux", "Formats", "Linux", "Primitives"]),
+        module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Formats", "Linux", "MVCC", "Primitives"]),
+
+        // Server
+        module("ReplicaCore", "Sources/Server/ReplicaCore", ["Formats", "GRPC", "MVCC", "Primitives", "Raft", "StateMachine"]),
+        module("RaftWire", "Sources/Server/RaftWire", ["Primitives", "Protobuf", "Raft"]),
+        module(
+            "Daemon", "Sources/Server/Daemon",
             [
-                "Foundations", "Levels", "Wire", "JSON", "HTTP1", "GRPC", "Raft", "PeerWire", "MVCC", "State", "Replica", "FileFormats",
-                "Flags", "Linux", "Telemetry", "TLSEngine", "Connections", "LMDBStore", "DiskLog", "Passwords", "PKI", "Systemd", "YAML",
-                "CoveyClient",
+                "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "HTTP2", "JSON", "LMDB", "Linux",
+                "MVCC", "Primitives", "Protobuf", "Raft", "RaftWire", "ReplicaCore", "StateMachine", "Systemd", "TLS", "Telemetry",
+                "Transport", "WAL", "YAML",
             ]),
-        outer(
-            "CoveyClient", "Client",
+
+        // Cluster
+        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Formats", "JSON", "Primitives"]),
+        module(
+            "Planner", "Sources/Cluster/Planner",
+            ["BackupModel", "CLI", "Compatibility", "Formats", "Inventory", "JSON", "Primitives", "Protobuf"]),
+        module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
+        module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
+        module(
+            "BackupTargets", "Sources/Cluster/Backup/Targets",
+            ["BackupModel", "CLinux", "COpenSSL", "Crypto", "HTTP1", "Linux", "Primitives", "TLS", "Transport"]),
+        module(
+            "Backup", "Sources/Cluster/Backup/Archive",
             [
-                "Foundations", "Wire", "GRPC", "Linux", "Telemetry", "TLSEngine", "HTTP2Engine", "Connections",
+                "BackupModel", "BackupTargets", "CLinux", "CoveyClient", "Crypto", "Formats", "Inventory", "LMDB", "Linux", "MVCC",
+                "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
-        outer(
-            "Archives", "Archives",
+        module(
+            "Operations", "Sources/Cluster/Operations",
             [
-                "Foundations", "Wire", "JSON", "Backups", "Inventory", "FileFormats", "MVCC", "GRPC", "Linux", "CLinux", "DiskLog",
-                "LMDBStore", "PKI", "Zstandard", "Sealing", "BackupTargets", "CoveyClient",
+                "BackupModel", "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON",
+                "Linux", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry", "Transport", "YAML",
             ]),
-        outer(
-            "Control", "Control",
+        module(
+            "Agent", "Sources/Cluster/Agent",
             [
-                "Foundations", "Levels", "Wire", "JSON", "HTTP1", "GRPC", "Flags", "FileFormats", "Linux", "CLinux", "Telemetry",
-                "TLSEngine", "LMDBStore", "DiskLog", "MVCC", "State", "CoveyClient", "Passwords", "Rescue", "Inventory",
+                "Backup", "BackupModel", "CLI", "CLinux", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1",
+                "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry",
+                "Transport", "YAML",
             ]),
-        // The rooms of operations: what agents and operators do alike stands below both, and neither knows the other.
-        outer(
-            "Procedures", "Procedures",
+        module(
+            "Console", "Sources/Cluster/Console",
             [
-                "Rules", "Rescue", "State", "Foundations", "Flags", "JSON", "HTTP1", "GRPC", "Wire", "Inventory", "Rendering",
-                "FileFormats", "Linux",
-                "CLinux", "YAML", "PKI", "TLSEngine", "Connections", "CoveyClient", "Telemetry", "Backups",
-            ]),
-        // What a browser is given is written into the program.
-        .target(
-            name: "StatusPage",
-            dependencies: [
-                "Rules", "Procedures", "Foundations", "JSON", "HTTP1", "Inventory", "Linux", "CLinux", "PKI", "TLSEngine", "Connections",
+                "CLinux", "Crypto", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
+                "Transport",
             ],
-            path: "Sources/StatusPage",
-            resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")],
-            swiftSettings: everywhere),
-        outer(
-            "Agent", "Agent",
-            [
-                "Rules", "Rescue", "Procedures", "StatusPage", "Foundations", "Flags", "JSON", "HTTP1", "GRPC", "Wire", "Inventory",
-                "Rendering",
-                "FileFormats",
-                "Linux", "CLinux", "YAML", "PKI", "TLSEngine", "Connections", "CoveyClient", "Systemd", "Telemetry", "Backups", "Archives",
-            ]),
-        outer(
-            "Operator", "Operator",
-            [
-                "Rules", "Rescue", "FileFormats", "Procedures", "StatusPage", "Foundations", "Flags", "JSON", "GRPC", "Wire", "Inventory",
-                "Rendering",
-                "Linux", "CLinux", "PKI",
-                "TLSEngine", "Connections", "CoveyClient", "Telemetry", "Backups", "BackupTargets", "Sealing", "Archives",
-                "Levels",
-            ]),
-        program(
-            "covey", "Programs/covey",
-            [
-                "Agent", "Operator", "Procedures", "Foundations", "Flags", "Levels", "Server", "Control", "CoveyClient", "Telemetry",
-                "Linux",
-                "CleanExit",
-            ]),
+            resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")]),
 
-        // Testing
-        .target(
-            name: "TestSupport", dependencies: ["Foundations", "Linux", "Wire"], path: "Sources/Testing/TestSupport",
-            swiftSettings: forTests),
-        .target(
-            name: "InventorySupport", dependencies: ["Inventory", "Procedures"], path: "Sources/Testing/InventorySupport",
-            swiftSettings: forTests),
-        program("protogen", "Testing/protogen", ["Foundations"]),
-        program(
-            "covey-bench", "Testing/bench",
+        // Tools
+        module(
+            "Control", "Sources/Tools/Control",
             [
-                "Foundations", "Wire", "GRPC", "MVCC", "State", "Linux", "Connections", "TLSEngine", "TestSupport", "CoveyClient",
-                "FileFormats", "DiskLog", "LMDBStore", "Archives", "Backups", "Sealing", "PKI",
+                "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "LMDB", "Linux",
+                "MVCC", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry", "WAL",
             ]),
-        program("covey-crash", "Testing/crash", ["Foundations", "MVCC", "FileFormats", "Linux", "DiskLog", "LMDBStore"]),
-        program(
-            "covey-sim", "Testing/sim", ["Foundations", "Wire", "GRPC", "Raft", "MVCC", "State", "FileFormats", "Replica", "TestSupport"]),
-        program("covey-fuzz", "Testing/fuzz", ["Foundations", "Wire", "JSON", "Raft", "PeerWire", "TestSupport"]),
+        module(
+            "CoveyCLI", "Sources/Tools/CoveyCLI",
+            [
+                "Backup", "BackupModel", "BackupTargets", "CLI", "CLinux", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats",
+                "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry",
+                "Transport",
+            ]),
+        tool(
+            "covey", "Sources/Tools/covey",
+            ["Agent", "CLI", "Compatibility", "Control", "CoveyCLI", "Crypto", "Daemon", "Linux", "Operations", "Primitives"]),
+        tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
-        tests("FoundationsTests", ["Foundations"]),
-        tests("WireTests", ["Wire", "JSON", "GRPC", "Foundations", "TestSupport"], data: true),
-        tests("RaftTests", ["Raft", "Foundations", "TestSupport"], data: true),
-        tests("PeerWireTests", ["PeerWire", "Raft", "Wire", "Foundations"], data: true),
-        tests("MVCCTests", ["MVCC", "Wire", "Foundations", "TestSupport"], data: true),
-        tests("StateTests", ["State", "Levels", "Passwords", "MVCC", "Wire", "GRPC", "JSON", "Foundations", "TestSupport"], data: true),
-        tests("ReplicaTests", ["Replica", "Raft", "State", "MVCC", "FileFormats", "GRPC", "Wire", "Foundations"]),
-        tests("FileFormatsTests", ["FileFormats", "Wire", "Foundations", "TestSupport"], data: true),
-        tests("FlagsTests", ["Flags", "Foundations"]),
-        tests("HTTP1Tests", ["HTTP1", "Foundations", "TestSupport"]),
-        tests("InventoryTests", ["Inventory", "InventorySupport", "Procedures", "Rules", "JSON", "Foundations", "TestSupport"]),
-        tests(
-            "RulesTests", ["Rules", "Inventory", "InventorySupport", "Backups", "Flags", "JSON", "Wire", "Foundations", "TestSupport"],
-            data: true),
-        tests("RescueTests", ["Rescue", "JSON", "Foundations"]),
-        tests(
-            "StorageTests", ["covey-crash", "LMDBStore", "DiskLog", "MVCC", "FileFormats", "Wire", "Linux", "Foundations", "TestSupport"]),
-        tests("ConfigurationTests", ["Server", "Flags", "Telemetry", "TestSupport"]),
-        tests(
-            "NetworkTests",
+        // Client
+        module("CoveyClient", "Sources/Client", ["GRPC", "Linux", "Primitives", "Protobuf", "TLS", "Transport"]),
+
+        // Test tools
+        support("TestSupport", "Tests/Support/TestSupport", ["Linux", "Primitives", "Protobuf"]),
+        support("InventorySupport", "Tests/Support/InventorySupport", ["Inventory", "Operations"]),
+        tool(
+            "covey-bench", "Tests/Benchmarks",
             [
-                "Linux", "TLSEngine", "HTTP2Engine", "CNghttp2", "HTTP1", "Connections", "PKI", "GRPC", "Foundations", "TestSupport",
-                "Telemetry",
-            ], data: true),
-        tests(
-            "ClientTests",
-            [
-                "CoveyClient", "Connections", "Foundations", "TestSupport", "Wire", "GRPC", "Linux", "PKI", "TLSEngine",
+                "Backup", "BackupModel", "CoveyClient", "Crypto", "Formats", "GRPC", "LMDB", "Linux", "MVCC", "Primitives", "Protobuf",
+                "StateMachine", "TLS", "TestSupport", "Transport", "WAL",
             ]),
+        tool("covey-crash", "Tests/Support/CrashWriter", ["Formats", "LMDB", "Linux", "MVCC", "Primitives", "WAL"]),
+        tool(
+            "covey-sim", "Tests/Simulation", ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
+        tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
+
+        // Tests
+        tests("PrimitivesTests", "Tests/Unit/Primitives", ["Primitives"]),
+        tests("ProtobufTests", "Tests/Unit/Protobuf", ["GRPC", "JSON", "Primitives", "Protobuf", "TestSupport"], data: true),
+        tests("RaftTests", "Tests/Unit/Raft", ["Primitives", "Raft", "TestSupport"], data: true),
+        tests("RaftWireTests", "Tests/Unit/RaftWire", ["Primitives", "Raft", "RaftWire"], data: true),
+        tests("MVCCTests", "Tests/Unit/MVCC", ["MVCC", "Primitives", "Protobuf", "TestSupport"], data: true),
         tests(
-            "ServerTests",
+            "StateMachineTests", "Tests/Unit/StateMachine",
+            ["Compatibility", "Crypto", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf", "StateMachine", "TestSupport"], data: true),
+        tests(
+            "ReplicaCoreTests", "Tests/Unit/ReplicaCore",
+            ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
+        tests("FormatsTests", "Tests/Unit/Formats", ["Formats", "Primitives", "TestSupport"], data: true),
+        tests("CLITests", "Tests/Unit/CLI", ["CLI"]),
+        tests("HTTP1Tests", "Tests/Unit/HTTP1", ["HTTP1", "Primitives", "TestSupport"]),
+        tests(
+            "InventoryTests", "Tests/Unit/Inventory",
+            ["CLI", "Inventory", "InventorySupport", "JSON", "Operations", "Planner", "Primitives", "TestSupport"]),
+        tests(
+            "PlannerTests", "Tests/Unit/Planner",
+            ["BackupModel", "Inventory", "InventorySupport", "JSON", "Planner", "Primitives", "Protobuf", "TestSupport"], data: true),
+        tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "Recovery"]),
+        tests(
+            "StorageTests", "Tests/Unit/Storage", ["Formats", "LMDB", "Linux", "MVCC", "Primitives", "TestSupport", "WAL", "covey-crash"]),
+        tests("ConfigurationTests", "Tests/Unit/Configuration", ["CLI", "Compatibility", "Daemon", "Telemetry", "TestSupport"]),
+        tests(
+            "TransportTests", "Tests/Unit/Transport",
+            ["CNghttp2", "Crypto", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS", "TestSupport", "Transport"], data: true),
+        tests(
+            "ClientTests", "Tests/Unit/Client",
+            ["CoveyClient", "Crypto", "GRPC", "Linux", "Primitives", "Protobuf", "TestSupport", "Transport"]),
+        tests(
+            "ServerTests", "Tests/Unit/Server",
             [
-                "Server", "CoveyClient", "Wire", "JSON", "State", "Replica", "MVCC", "Connections", "GRPC", "HTTP2Engine", "Linux",
-                "Foundations", "Telemetry", "Rules", "TestSupport",
+                "CLI", "CoveyClient", "Crypto", "Daemon", "GRPC", "HTTP1", "HTTP2", "JSON", "Linux", "MVCC", "Planner", "Primitives",
+                "Protobuf", "ReplicaCore", "StateMachine", "Telemetry", "TestSupport", "Transport",
             ], data: true),
         tests(
-            "PeerTests",
+            "RaftTransportTests", "Tests/Unit/RaftTransport",
             [
-                "Server", "PeerWire", "Raft", "State", "FileFormats", "MVCC", "LMDBStore", "Connections", "HTTP1", "Linux", "TLSEngine",
-                "PKI", "Telemetry", "Foundations", "TestSupport",
+                "Crypto", "Daemon", "Formats", "HTTP1", "LMDB", "Linux", "MVCC", "Primitives", "Raft", "RaftWire", "StateMachine", "TLS",
+                "TestSupport", "Transport",
             ], data: true),
         tests(
-            "ControlTests",
-            ["covey", "Control", "Levels", "Flags", "Wire", "FileFormats", "JSON", "Linux", "CoveyClient", "Foundations", "TestSupport"],
-            data: true),
+            "EtcdctlTests", "Tests/Unit/Etcdctl",
+            ["CLI", "Compatibility", "Control", "Formats", "JSON", "Linux", "Primitives", "Protobuf", "TestSupport", "covey"], data: true),
         tests(
-            "OperationsTests",
+            "OperationsTests", "Tests/Unit/Operations",
             [
-                "covey", "Rules", "Rescue", "Procedures", "StatusPage", "Agent", "Operator", "Inventory", "Rendering", "Telemetry",
-                "Server", "Flags",
-                "GRPC",
-                "JSON", "PKI", "Wire", "Backups", "Linux", "Foundations", "FileFormats", "Sealing", "Connections", "HTTP1",
-                "InventorySupport", "TestSupport", "LMDBStore", "MVCC",
+                "Agent", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Daemon", "Formats", "GRPC", "HTTP1", "Inventory",
+                "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
+                "Telemetry", "TestSupport", "Transport", "YAML", "covey",
             ], data: true),
-        tests("ClusterTests", ["covey", "covey-fuzz", "TestSupport"]),
+        tests("ClusterTests", "Tests/Unit/Cluster", ["TestSupport", "covey", "covey-fuzz"]),
         tests(
-            "BackupTests",
-            [
-                "Archives", "BackupTargets", "Backups", "Sealing", "Zstandard", "FileFormats", "MVCC", "Wire", "Linux", "PKI",
-                "Foundations", "TestSupport",
-            ]),
-        tests("TelemetryTests", ["Telemetry", "Systemd", "JSON", "Foundations"]),
-        tests("TidyTests", ["Foundations"]),
+            "BackupTests", "Tests/Unit/Backup",
+            ["Backup", "BackupModel", "BackupTargets", "Crypto", "Formats", "MVCC", "Primitives", "Protobuf", "TestSupport", "Zstandard"]),
+        tests("TelemetryTests", "Tests/Unit/Telemetry", ["JSON", "Linux", "Primitives", "Systemd", "Telemetry"]),
+        tests("LintTests", "Tests/Unit/Lint", []),
     ]
 )
 
-// Who works on one part builds the tests of that part: TESTS='StateTests TidyTests' swift test
+// Builds only some test targets: TESTS='RaftTests LintTests' swift test
 if let wanted = Context.environment["TESTS"]?.split(separator: " ").map(String.init) {
     package.targets.removeAll { $0.type == .test && !wanted.contains($0.name) }
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make check`: what can be known of a change in a minute. It checks the layout, builds what changed, and runs every test that needs
-# neither root nor another program, of the random ones a part (Sources/Testing/TestSupport/Effort.swift).
+# neither root nor another program, of the random ones a part (Tests/Support/TestSupport/Effort.swift).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export SWIFT_BACKTRACE=enable=no TESTS_ALONE=true
@@ -17,8 +17,8 @@ trap 'kill "${running[@]}" 2>/dev/null || true; rm -rf "$said" "$TMPDIR"' EXIT
 
 # Some tests wait most of the time, and run side by side. The last group is of all that the others do not name.
 lives='\.ConnectionLifeTests/'
-waiting='^(NetworkTests|TelemetryTests|ServerTests)\.'
-files='^(FileFormatsTests|StorageTests|BackupTests)\.'
+waiting='^(TransportTests|TelemetryTests|ServerTests)\.'
+files='^(FormatsTests|StorageTests|BackupTests)\.'
 apart=$(Tests/run.sh --apart)
 group() {
     "$bundle" --testing-library swift-testing "${@:2}" >"$said/$1" 2>&1 &

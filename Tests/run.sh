@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 # A test that waits for another program holds one of the few threads that tests share, and one that measures memory sees
 # its neighbours': those run by themselves. (`make check` asks which they are.)
-apart='^(ClientTests|ClusterTests|ControlTests|OperationsTests|PeerTests)\.|BlackBoxTests'
+apart='^(ClientTests|ClusterTests|EtcdctlTests|OperationsTests|RaftTransportTests)\.|BlackBoxTests'
 if [ "${1:-}" = --apart ]; then
     printf '%s\n' "$apart"
     exit
@@ -57,7 +57,7 @@ must() {
 }
 
 messages_are_fresh() {
-    swift build --product protogen && Sources/Core/Wire/Protos/generate.sh --check
+    swift build --product protogen && Sources/Base/Protobuf/Protos/generate.sh --check
 }
 
 drills() {
@@ -88,7 +88,7 @@ lane() {
 # and cut networks, which must not fail for want of a processor.
 whole_programs() {
     local code=0
-    lane 5 '^(ClientTests|PeerTests|ControlTests)\.|BlackBoxTests' >"$said/lane" 2>&1 &
+    lane 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.|BlackBoxTests' >"$said/lane" 2>&1 &
     beside=$!
     lane 0 '^(OperationsTests|ClusterTests)\.' || code=$?
     wait "$beside" || code=$?

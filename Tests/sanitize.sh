@@ -9,10 +9,10 @@ export TSAN_OPTIONS="halt_on_error=1:${TSAN_OPTIONS:-}"
 [ $# -gt 0 ] || set -- address thread
 for kind in "$@"; do
     printf '== %s sanitizer\n' "$kind"
-    # The thread sanitizer gets locks that it can see: Sources/System/Linux/Mutex.swift.
+    # The thread sanitizer gets locks that it can see: Sources/Base/Linux/Mutex.swift.
     flags=()
     [ "$kind" = thread ] && flags=(-Xswiftc -DTHREAD_SANITIZER)
     # What measures memory would measure the sanitizer's.
     swift test --sanitize="$kind" --scratch-path ".build/$kind" "${flags[@]}" \
-        --skip '^(ClientTests|ClusterTests|ControlTests|OperationsTests|TidyTests)\.|BlackBoxTests|bounded memory'
+        --skip '^(ClientTests|ClusterTests|EtcdctlTests|OperationsTests|LintTests)\.|BlackBoxTests|bounded memory'
 done

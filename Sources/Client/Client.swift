@@ -37,10 +37,10 @@
 //     while let answer = try await stream.next() { ... }            // nil: ended with OK
 //     for try await piece in client.maintenance.snapshot(SnapshotRequest(), there) { ... }
 
-import Foundations
 import GRPC
 import Linux
-import Wire
+import Primitives
+import Protobuf
 
 /// A connection to a cluster: Covey's, or any other that speaks etcd's API.
 ///

@@ -2,7 +2,7 @@
 // could not even send the request.
 
 import GRPC
-import TLSEngine
+import TLS
 
 /// Why a call to the cluster failed.
 ///

@@ -11,7 +11,7 @@
 //   anything else                                    no          no
 
 import GRPC
-import Wire
+import Protobuf
 
 package enum RetryRules {
     /// The most attempts for one call. Usually its deadline ends it first.

@@ -287,7 +287,7 @@ def main():
     unblocked()
     programs = Programs(types.SimpleNamespace(
         covey=arguments.covey, etcd35=os.path.abspath(arguments.beside or ""), etcd34="", subject="covey", seconds=0, members=None, tls=None,
-        quota=None, protos=os.path.join(root, "Sources/Core/Wire/Protos")))
+        quota=None, protos=os.path.join(root, "Sources/Base/Protobuf/Protos")))
     print("seed %d" % arguments.seed, flush=True)
     failed = []
 

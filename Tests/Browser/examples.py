@@ -6,7 +6,7 @@
 import json, math, pathlib, random, sys, tempfile, time
 from browser import Browser
 
-PAGE = pathlib.Path(__file__).resolve().parents[2] / "Sources/StatusPage/Page"
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "Sources/Cluster/Console/Page"
 folder, now = pathlib.Path(sys.argv[1]), int(time.time())
 random.seed(1)
 

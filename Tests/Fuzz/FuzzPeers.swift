@@ -3,12 +3,12 @@
 //
 // Checksums are corrected before a file is read; otherwise nothing behind them would ever be tested.
 
-@testable import FileFormats
-@testable import Foundations
+@testable import Formats
 @testable import HTTP1
-@testable import PeerWire
+@testable import Primitives
+@testable import Protobuf
 @testable import Raft
-@testable import Wire
+@testable import RaftWire
 
 @_cdecl("LLVMFuzzerTestOneInput")
 public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {

@@ -109,7 +109,7 @@ def main():
     unblocked()
     programs = Programs(types.SimpleNamespace(
         covey=arguments.covey, etcd35="", etcd34="", subject="covey", seconds=0, members=None, tls=None, quota=None,
-        protos=os.path.join(ROOT, "Sources/Core/Wire/Protos")))
+        protos=os.path.join(ROOT, "Sources/Base/Protobuf/Protos")))
     print("seed %d" % arguments.seed, flush=True)
     held = [round_of(programs, arguments, arguments.seed + extra, bool(extra)) for extra in (0, 1)]
     sys.stdout.flush()

@@ -20,8 +20,8 @@ if [ "$target" = cluster ]; then
     exec "$root/.deps/venv/bin/python" "$here/cluster.py" --seconds "$(((seconds + 1) / 2))" "$@"
 fi
 case $target in
-wire) file=FuzzWire.swift modules='Foundations Wire JSON GRPC System/HTTP2Engine' ;;
-peers) file=FuzzPeers.swift modules='Foundations Wire HTTP1 Raft PeerWire FileFormats' ;;
+wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Net/GRPC Net/HTTP2' ;;
+peers) file=FuzzPeers.swift modules='Base/Primitives Base/Protobuf Net/HTTP1 Store/Raft Server/RaftWire Store/Formats' ;;
 *)
     echo "run.sh: there is no target '$target': wire, peers, cluster, all" >&2
     exit 2
@@ -40,7 +40,7 @@ compile() {
 }
 objects=
 for module in $modules; do
-    case $module in */*) folder=$root/Sources/$module ;; *) folder=$root/Sources/Core/$module ;; esac
+    folder=$root/Sources/$module
     name=$(basename "$module")
     # The client's side of HTTP/2 is nghttp2's. (What grep's exit says of -L differs between its versions.)
     grep -rL --include='*.swift' '^import CNghttp2' "$folder" > "$build/$target/sources" || [ -s "$build/$target/sources" ]

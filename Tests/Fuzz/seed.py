@@ -6,8 +6,8 @@ import re
 import sys
 
 target, root, corpus = sys.argv[1:]
-data = os.path.join(root, "Tests/WireTests/Data")
-listing = os.path.join(root, "Sources/Core/Wire/Generated/AllMessages.swift")
+data = os.path.join(root, "Tests/Unit/Protobuf/Data")
+listing = os.path.join(root, "Sources/Base/Protobuf/Generated/AllMessages.swift")
 
 
 def write(content):
@@ -16,9 +16,9 @@ def write(content):
 
 
 def peers():
-    tests = os.path.join(root, "Tests")
+    tests = os.path.join(root, "Tests/Unit")
     for kind, name in ((0, "message"), (1, "append")):
-        for path in glob.glob(os.path.join(tests, "PeerWireTests/Data/%s-stream-*.txt" % name)):
+        for path in glob.glob(os.path.join(tests, "RaftWire/Data/%s-stream-*.txt" % name)):
             frames = [bytes.fromhex(line.split()[0]) for line in open(path) if not line.startswith("#")]
             for i in range(0, len(frames), 4):
                 write(bytes([kind]) + b"".join(frames[i:i + 4])[:4000])
@@ -31,7 +31,7 @@ def peers():
         write(bytes([3]) + text)
     for frames in (b"\x81\x83abcd012", b"\x01\x81abcdx\x80\x81abcdy\x89\x80abcd\x88\x82abcd\x62\x8a", b"\x82\xfe\x00\x80abcd" + bytes(128)):
         write(bytes([4]) + frames)
-    for path in glob.glob(os.path.join(tests, "FileFormatsTests/Data/*.wal")):
+    for path in glob.glob(os.path.join(tests, "Formats/Data/*.wal")):
         segment = open(path, "rb").read()
         write(bytes([5]) + segment)
         records = b""
@@ -47,7 +47,7 @@ def peers():
             records += bytes([kind, len(content) & 0xff]) + content[:255]
             at += 8 + size + padding
         write(bytes([6]) + records[:4000])
-    for path in glob.glob(os.path.join(tests, "FileFormatsTests/Data/*.snap")):
+    for path in glob.glob(os.path.join(tests, "Formats/Data/*.snap")):
         write(bytes([7]) + open(path, "rb").read()[:4000])
     page = lambda number, flags, elements: (
         number.to_bytes(8, "little") + flags.to_bytes(2, "little") + len(elements).to_bytes(2, "little") + bytes(4) + b"".join(elements))

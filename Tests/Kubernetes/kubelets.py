@@ -24,7 +24,7 @@ import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.join(HERE, "../..")
-sys.path.insert(0, os.path.join(HERE, "../BlackBox"))
+sys.path.insert(0, os.path.join(HERE, "../Integration"))
 sys.dont_write_bytecode = True
 # Of the modules beside this one, some run these programs themselves.
 os.environ.setdefault("KUBERNETES", "/nonexistent")

@@ -1,6 +1,6 @@
 // Keys and values: arrays of bytes that can be written and printed like strings.
 
-import Foundations
+import Primitives
 
 /// A key or a value: any bytes, usually text.
 ///

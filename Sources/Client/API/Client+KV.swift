@@ -1,7 +1,7 @@
 // Reading and writing keys.
 
-import Foundations
-import Wire
+import Primitives
+import Protobuf
 
 extension Client {
     /// Writes a value.

@@ -1,7 +1,7 @@
 // Members, alarms, and the maintenance of single servers.
 
-import Foundations
-import Wire
+import Primitives
+import Protobuf
 
 /// A member of the cluster.
 public struct ClusterMember: Hashable, Sendable {

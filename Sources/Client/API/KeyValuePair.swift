@@ -1,7 +1,7 @@
 // A stored key-value pair, and the results of reads and writes.
 
-import Foundations
-import Wire
+import Primitives
+import Protobuf
 
 /// A key with its value, its revisions and its version.
 public struct KeyValuePair: Hashable, Sendable {

@@ -3,10 +3,10 @@
 // The remaining time of a lease is measured by this side's clock, from the moment a renewal was *sent*. While `isAlive` is true,
 // the servers cannot have ended the lease yet. (Clocks may run at different speeds; servers add their own slack.)
 
-import Foundations
 import GRPC
 import Linux
-import Wire
+import Primitives
+import Protobuf
 
 /// A lease that is renewed until it is revoked or this object is released. Keys put with ``id`` are deleted when it ends.
 ///

@@ -1,8 +1,8 @@
 // Locks and elections. Both are queues in the cluster, and a place in the queue is held by a lease that is kept alive.
 
-import Foundations
 import GRPC
-import Wire
+import Primitives
+import Protobuf
 
 /// A lock that this client holds. ``Client/lock(_:ttl:timeout:)`` returns it.
 public final class Lock: Sendable {

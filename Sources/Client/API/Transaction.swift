@@ -1,7 +1,7 @@
 // Compares and then acts, in one atomic step.
 
-import Foundations
-import Wire
+import Primitives
+import Protobuf
 
 /// Conditions, and what to do when all of them hold or when one does not, in one atomic step.
 ///

@@ -7,10 +7,10 @@
 //
 // `next` is the first revision that has not been seen. Every stream is opened there, so that no change is missed or seen twice.
 
-import Foundations
 import GRPC
 import Linux
-import Wire
+import Primitives
+import Protobuf
 
 /// One key that was written or deleted.
 public struct Change: Sendable {

@@ -1,8 +1,8 @@
 // A stream of wire messages. It ends when this object is released.
 
-import Foundations
 import Linux
-import Wire
+import Primitives
+import Protobuf
 
 package final class RawStream<Request: WireMessage, Response: WireMessage>: Sendable {
     private enum Phase: Sendable {

@@ -1,6 +1,6 @@
 // Every RPC of every service as a typed function, one line each. The messages are those of the wire.
 
-import Wire
+import Protobuf
 
 extension Client {
     package var kv: KVCalls { KVCalls(client: self) }

@@ -3,11 +3,11 @@
 // Calls are spread round robin over the connected endpoints, first over those that report that they serve. When none is connected a
 // call waits until one is, until its deadline, or, without a deadline, as long as the configuration says.
 
-import Connections
-import Foundations
 import GRPC
 import Linux
-import TLSEngine
+import Primitives
+import TLS
+import Transport
 
 package final class ConnectionPool {
     /// When more calls than this wait for a connection, further ones are refused.

@@ -7,12 +7,12 @@
 //
 // A server that is shutting down keeps its connection until its calls have ended, while a new one is being opened.
 
-import Connections
-import Foundations
 import GRPC
 import Linux
-import TLSEngine
-import Wire
+import Primitives
+import Protobuf
+import TLS
+import Transport
 
 final class EndpointLink: GRPCClientConnectionOwner {
     private enum State { case idle, resolving, connecting, ready, waiting, closed }

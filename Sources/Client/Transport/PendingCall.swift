@@ -1,8 +1,8 @@
 // One attempt of a call on the loop: it waits for a connection, runs on it, and ends. The loop's thread owns it.
 
-import Connections
 import GRPC
 import Linux
+import Transport
 
 /// Receives the results of a call, on the loop.
 package protocol CallSink: AnyObject {

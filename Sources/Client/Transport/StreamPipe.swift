@@ -1,9 +1,9 @@
 // Connects a stream on the loop with the tasks that read and write it. Both directions are bounded: a stream that is not read is
 // paused, so that the server stops sending, and a writer that is faster than the server has to wait.
 
-import Foundations
 import GRPC
 import Linux
+import Primitives
 
 final class StreamPipe: Sendable {
     /// Received bytes that wait for their reader. Above the first limit the stream is paused, below the second it continues.

@@ -1,10 +1,10 @@
 // The client's loop as tasks see it: calls go in, results come out. Any thread may use it.
 
-import Foundations
 import GRPC
 import Linux
+import Primitives
 import Synchronization
-import TLSEngine
+import TLS
 
 final class Transport: Sendable {
     let configuration: ClientConfiguration

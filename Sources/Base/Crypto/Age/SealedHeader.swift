@@ -1,0 +1,134 @@
+// The head of a sealed file. For each recipient it contains the file's key, wrapped so that only this recipient can unwrap it, and
+// an authentication code covers the whole head. https://age-encryption.org/v1
+//
+//     age-encryption.org/v1
+//     -> X25519 <a share made for this file>
+//     <the file's key, encrypted>
+//     --- <authentication code>
+
+import Primitives
+
+struct SealedHeader {
+    struct Stanza: Equatable {
+        var arguments: [String]
+        var body: [UInt8]
+    }
+
+    static let version = "age-encryption.org/v1"
+    private static let purpose = "age-encryption.org/v1/X25519"
+    /// A header with twenty recipients needs 2 KiB.
+    static let bytesMax = 64 << 10
+    static let fileKeyBytes = 16
+
+    var stanzas: [Stanza]
+    var code: [UInt8]
+
+    // MARK: Writing
+
+    static func make(_ fileKey: [UInt8], to recipients: [Recipient]) -> [UInt8] {
+        var text = version + "\n"
+        for recipient in recipients {
+            let secret = SecureRandom.bytes(32)
+            let share = X25519.publicKey(of: secret)
+            guard let shared = X25519.shared(secret, with: recipient.key) else {
+                unreachable("recipients with keys that open to everybody are refused where they are read")
+            }
+            let key = KeyDerivation.key(shared, salt: share + recipient.key, for: purpose)
+            text += "-> X25519 \(unpadded(share))\n\(unpadded(ChaChaBox.seal(fileKey, key, nonce: ChaChaBox.zero)))\n"
+        }
+        text += "---"
+        let code = MessageCode.hmac(KeyDerivation.key(fileKey, salt: [], for: "header"), Array(text.utf8))
+        return Array("\(text) \(unpadded(code))\n".utf8)
+    }
+
+    private static func unpadded(_ bytes: [UInt8]) -> String { String(Base64.encode(bytes).prefix { $0 != "=" }) }
+
+    // MARK: Reading
+
+    /// Nil when more bytes are needed. `count`: where the payload begins.
+    static func read(_ bytes: [UInt8]) throws(SealError) -> (header: SealedHeader, count: Int)? {
+        let first = Array(version.utf8) + [0x0a]
+        guard bytes.prefix(first.count).elementsEqual(first.prefix(bytes.count)) else {
+            throw bytes.starts(with: Array("-----BEGIN AGE".utf8)) ? .armored : .notSealed
+        }
+        guard bytes.count > first.count else { return nil }
+        var at = first.count
+        var header = SealedHeader(stanzas: [], code: [])
+        while let end = bytes[at...].firstIndex(of: 0x0a) {
+            let line = String(decoding: bytes[at..<end], as: UTF8.self)
+            at = end + 1
+            if line.hasPrefix("--- ") {
+                guard let code = decoded(line.dropFirst(4)), code.count == 32 else { throw .badHeader }
+                header.code = code
+                return (header, at)
+            }
+            let words = line.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
+            guard words.first == "->", words.count > 1, !words.contains("") else { throw .badHeader }
+            guard let body = try body(bytes, &at) else { break }
+            header.stanzas.append(Stanza(arguments: Array(words.dropFirst()), body: body))
+        }
+        guard bytes.count <= bytesMax else { throw .badHeader }
+        return nil
+    }
+
+    /// Reads lines of 64 characters, followed by a shorter one, which may be empty.
+    private static func body(_ bytes: [UInt8], _ at: inout Int) throws(SealError) -> [UInt8]? {
+        var body: [UInt8] = []
+        while let end = bytes[at...].firstIndex(of: 0x0a) {
+            guard end - at <= 64, let part = decoded(String(decoding: bytes[at..<end], as: UTF8.self)[...]) else { throw .badHeader }
+            body += part
+            let isLast = end - at < 64
+            at = end + 1
+            if isLast { return body }
+        }
+        return nil
+    }
+
+    /// Accepts only the exact form in which it would be written, without padding.
+    private static func decoded(_ text: Substring) -> [UInt8]? {
+        guard !text.contains("="), let bytes = Base64.decode(text.utf8, lenient: true), unpadded(bytes) == text else { return nil }
+        return bytes
+    }
+
+    /// `text`: the exact bytes of the header, including the three dashes.
+    func fileKey(_ identities: [AgeIdentity], text: [UInt8]) throws(SealError) -> [UInt8] {
+        for stanza in stanzas where stanza.arguments.first == "X25519" {
+            guard stanza.arguments.count == 2, let share = Self.decoded(stanza.arguments[1][...]), share.count == 32,
+                stanza.body.count == 32
+            else { throw .badHeader }
+            for identity in identities {
+                guard let shared = X25519.shared(identity.key, with: share) else { throw .badHeader }
+                let key = KeyDerivation.key(shared, salt: share + identity.recipient.key, for: Self.purpose)
+                guard let fileKey = ChaChaBox.open(stanza.body, key, nonce: ChaChaBox.zero) else { continue }
+                let wanted = MessageCode.hmac(KeyDerivation.key(fileKey, salt: [], for: "header"), text)
+                guard ConstantTime.equal(wanted, code) else { throw .badHeader }
+                return fileKey
+            }
+        }
+        throw .wrongKey(recipients: stanzas.count, tried: identities.map(\.recipient.description))
+    }
+}
+
+package enum SealError: Error, Equatable, Sendable, CustomStringConvertible {
+    case notSealed
+    /// The file is written as text with a frame around it.
+    case armored
+    case badHeader
+    case wrongKey(recipients: Int, tried: [String])
+    /// The authentication code of a piece is wrong.
+    case damaged(piece: UInt64)
+    case cutOff
+
+    package var description: String {
+        switch self {
+        case .notSealed: "it is not sealed: it does not begin like a file of `age`"
+        case .armored: "it is armoured as text; decode it first: age -d, or base64 -d of the lines between the first and the last"
+        case .badHeader: "its head is damaged"
+        case .wrongKey(let recipients, let tried):
+            "none of the keys opens it: it is sealed to \(recipients), and these were tried: "
+                + (tried.isEmpty ? "none" : tried.joined(separator: ", "))
+        case .damaged(let piece): "it is damaged at byte \(piece * UInt64(ChaChaBox.pieceBytes)) of its content"
+        case .cutOff: "it ends early"
+        }
+    }
+}

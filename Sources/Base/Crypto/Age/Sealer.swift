@@ -1,0 +1,177 @@
+// Seals and opens data in the format of `age`: bytes in, bytes out, in constant memory. `age -d -i KEY` opens what `Sealer` writes,
+// and `Unsealer` opens what `age -r RECIPIENT` writes.
+//
+// The content is split into pieces of 64 KiB. Each is encrypted together with its number and a flag for the last piece, so nobody
+// can change, move or remove a piece, or cut off the end, without being noticed.
+
+import COpenSSL
+import Primitives
+
+package final class Sealer {
+    private let box: ChaChaBox
+    private var pending: [UInt8] = []
+    private var head: [UInt8]
+    private var piece: UInt64 = 0
+
+    package init(to recipients: [Recipient]) {
+        invariant(!recipients.isEmpty, "a file that is sealed to nobody is lost")
+        let fileKey = SecureRandom.bytes(SealedHeader.fileKeyBytes)
+        let nonce = SecureRandom.bytes(16)
+        head = SealedHeader.make(fileKey, to: recipients) + nonce
+        box = ChaChaBox(KeyDerivation.key(fileKey, salt: nonce, for: "payload"))
+    }
+
+    package func seal(_ bytes: RawSpan, into output: inout [UInt8]) {
+        begin(&output)
+        var at = 0
+        while at < bytes.byteCount {
+            // A full piece is kept until more bytes arrive, because it may be the last.
+            if pending.count == ChaChaBox.pieceBytes { close(isLast: false, &output) }
+            let count = min(ChaChaBox.pieceBytes - pending.count, bytes.byteCount - at)
+            pending.append(bytes.extracting(at..<at + count))
+            at += count
+        }
+    }
+
+    /// Must be called once, at the end.
+    package func finish(into output: inout [UInt8]) {
+        begin(&output)
+        close(isLast: true, &output)
+    }
+
+    private func begin(_ output: inout [UInt8]) {
+        output += head
+        head = []
+    }
+
+    private func close(isLast: Bool, _ output: inout [UInt8]) {
+        box.seal(pending, ChaChaBox.nonce(piece, isLast: isLast), into: &output)
+        pending.removeAll(keepingCapacity: true)
+        piece += 1
+    }
+}
+
+package final class Unsealer {
+    private let identities: [AgeIdentity]
+    private var box: ChaChaBox?
+    private var pending: [UInt8] = []
+    private var start = 0
+    private var piece: UInt64 = 0
+
+    package init(_ identities: [AgeIdentity]) { self.identities = identities }
+
+    /// Appends only data that has been verified.
+    package func open(_ bytes: RawSpan, into output: inout [UInt8]) throws(SealError) {
+        pending.append(bytes)
+        if box == nil { box = try begin() }
+        guard let box else { return }
+        // Only the end shows which piece is the last. So a piece is opened only when there are more bytes after it.
+        while pending.count - start > ChaChaBox.sealedBytes {
+            try open(box, start..<start + ChaChaBox.sealedBytes, isLast: false, &output)
+        }
+        pending.removeSubrange(..<start)
+        start = 0
+    }
+
+    package func finish(into output: inout [UInt8]) throws(SealError) {
+        if box == nil { box = try begin() }
+        guard let box, pending.count - start >= ChaChaBox.codeBytes else { throw .cutOff }
+        // Only an empty file may have an empty piece.
+        if piece > 0 && pending.count - start == ChaChaBox.codeBytes { throw .damaged(piece: piece) }
+        do throws(SealError) { try open(box, start..<pending.count, isLast: true, &output) } catch {
+            // If the file ends after a whole piece that is not marked as the last, the rest is missing.
+            var rest: [UInt8] = []
+            let isCut = box.open(pending[start...], ChaChaBox.nonce(piece, isLast: false), into: &rest)
+            throw isCut || pending.count - start < ChaChaBox.sealedBytes ? .cutOff : error
+        }
+        pending = []
+        start = 0
+    }
+
+    private func begin() throws(SealError) -> ChaChaBox? {
+        guard let (header, count) = try SealedHeader.read(pending), pending.count >= count + 16 else { return nil }
+        // The text up to the dashes, which are followed by a blank, 43 characters and a line break.
+        let text = Array(pending[..<(count - 45)])
+        let fileKey = try header.fileKey(identities, text: text)
+        start = count + 16
+        return ChaChaBox(KeyDerivation.key(fileKey, salt: Array(pending[count..<start]), for: "payload"))
+    }
+
+    private func open(_ box: ChaChaBox, _ range: Range<Int>, isLast: Bool, _ output: inout [UInt8]) throws(SealError) {
+        guard box.open(pending[range], ChaChaBox.nonce(piece, isLast: isLast), into: &output) else { throw .damaged(piece: piece) }
+        piece += 1
+        start = range.upperBound
+    }
+}
+
+/// ChaCha20-Poly1305 with one key.
+@safe final class ChaChaBox {
+    static let pieceBytes = 64 << 10
+    static let codeBytes = 16
+    static let sealedBytes = pieceBytes + codeBytes
+    static let zero = [UInt8](repeating: 0, count: 12)
+
+    private let key: [UInt8]
+    private let context: OpaquePointer
+
+    init(_ key: [UInt8]) {
+        self.key = key
+        guard let context = unsafe EVP_CIPHER_CTX_new() else { unreachable("there is no memory for a cipher") }
+        unsafe self.context = context
+    }
+
+    deinit { unsafe EVP_CIPHER_CTX_free(context) }
+
+    /// The nonce consists of 11 bytes for the piece's number, and one that marks the last piece.
+    static func nonce(_ piece: UInt64, isLast: Bool) -> [UInt8] {
+        [0, 0, 0] + (0..<8).map { UInt8(truncatingIfNeeded: piece >> UInt64(56 - 8 * $0)) } + [isLast ? 1 : 0]
+    }
+
+    func seal(_ bytes: [UInt8], _ nonce: [UInt8], into output: inout [UInt8]) {
+        var sealed = [UInt8](repeating: 0, count: bytes.count + Self.codeBytes)
+        var (count, last): (Int32, Int32) = (0, 0)
+        let isDone = unsafe sealed.withUnsafeMutableBufferPointer { target in
+            guard let place = target.baseAddress else { return false }
+            return unsafe EVP_EncryptInit_ex(context, EVP_chacha20_poly1305(), nil, key, nonce) == 1
+                && EVP_EncryptUpdate(context, place, &count, bytes, Int32(bytes.count)) == 1
+                && EVP_EncryptFinal_ex(context, place + Int(count), &last) == 1
+                && EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_GET_TAG, Int32(Self.codeBytes), place + bytes.count) == 1
+        }
+        invariant(isDone && Int(count + last) == bytes.count, "encrypting bytes in memory cannot fail: \(OpenSSLErrors.take())")
+        output += sealed
+    }
+
+    /// Returns false, and appends nothing, when the data is not what was sealed.
+    func open(_ sealed: ArraySlice<UInt8>, _ nonce: [UInt8], into output: inout [UInt8]) -> Bool {
+        guard sealed.count >= Self.codeBytes else { return false }
+        let size = sealed.count - Self.codeBytes
+        var code = Array(sealed.suffix(Self.codeBytes))
+        // One extra byte, because an empty buffer has no address.
+        var plain = [UInt8](repeating: 0, count: size + 1)
+        var (count, last): (Int32, Int32) = (0, 0)
+        let isRight = unsafe sealed.withUnsafeBufferPointer { source in
+            unsafe plain.withUnsafeMutableBufferPointer { target in
+                guard let place = target.baseAddress else { return false }
+                return unsafe EVP_DecryptInit_ex(context, EVP_chacha20_poly1305(), nil, key, nonce) == 1
+                    && EVP_DecryptUpdate(context, place, &count, source.baseAddress, Int32(size)) == 1
+                    && EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_SET_TAG, Int32(Self.codeBytes), &code) == 1
+                    && EVP_DecryptFinal_ex(context, place + Int(count), &last) == 1
+            }
+        }
+        ERR_clear_error()
+        guard isRight else { return false }
+        output += plain[..<size]
+        return true
+    }
+
+    static func seal(_ bytes: [UInt8], _ key: [UInt8], nonce: [UInt8]) -> [UInt8] {
+        var output: [UInt8] = []
+        ChaChaBox(key).seal(bytes, nonce, into: &output)
+        return output
+    }
+
+    static func open(_ bytes: [UInt8], _ key: [UInt8], nonce: [UInt8]) -> [UInt8]? {
+        var output: [UInt8] = []
+        return ChaChaBox(key).open(bytes[...], nonce, into: &output) ? output : nil
+    }
+}

@@ -1,0 +1,54 @@
+// Moves bytes to and from OpenSSL's memory BIOs. Only this file handles their pointers.
+
+import COpenSSL
+import Primitives
+
+enum PEMBytes {
+    /// Calls `body` with an object that reads the bytes.
+    static func reading<R>(_ bytes: [UInt8], _ body: (OpaquePointer) -> R) -> R {
+        unsafe bytes.withUnsafeBytes { buffer in
+            let bio = unsafe BIO_new_mem_buf(buffer.baseAddress ?? emptyByte, Int32(buffer.count))
+            defer { unsafe BIO_free(bio) }
+            return unsafe body(bio!)
+        }
+    }
+
+    /// Returns what `body` has written; nil when it failed. Like OpenSSL's functions, `body` returns 1 for success.
+    static func written(_ body: (OpaquePointer) -> Int32) -> [UInt8]? {
+        let bio = unsafe BIO_new(BIO_s_mem())
+        defer { unsafe BIO_free(bio) }
+        guard unsafe body(bio!) > 0 else { return nil }
+        var start: UnsafeMutablePointer<CChar>?
+        let count = unsafe covey_bio_contents(bio, &start)
+        return unsafe Array(UnsafeRawBufferPointer(start: start, count: count))
+    }
+
+    /// Returns what an i2d function writes. It is called twice: for the length and for the bytes.
+    static func der(_ body: (UnsafeMutablePointer<UnsafeMutablePointer<UInt8>?>?) -> Int32) -> [UInt8] {
+        let length = body(nil)
+        guard length > 0 else { return [] }
+        var bytes = [UInt8](repeating: 0, count: Int(length))
+        unsafe bytes.withUnsafeMutableBufferPointer { buffer in
+            var at = buffer.baseAddress
+            _ = unsafe body(&at)
+        }
+        return bytes
+    }
+
+    // A valid address for empty input, which is never read. OpenSSL would take a null pointer as an error, or use strlen.
+    private static var emptyByte: UnsafeRawPointer { unsafe UnsafeRawPointer(bitPattern: 16)! }
+
+    /// Whether a text contains a block of this kind. OpenSSL's error for a missing one differs between releases.
+    static func hasBlock(_ pem: [UInt8], _ kind: String) -> Bool {
+        let mark = Array((kind + "-----").utf8)
+        guard pem.count >= mark.count else { return false }
+        for start in 0...(pem.count - mark.count) where pem[start..<start + mark.count].elementsEqual(mark) { return true }
+        return false
+    }
+
+    static func lastErrorIsEnd() -> Bool {
+        let error = ERR_peek_last_error()
+        let library = Int32((error >> 23) & 0xff), reason = Int32(error & 0x7fffff)
+        return library == ERR_LIB_PEM && reason == PEM_R_NO_START_LINE
+    }
+}

@@ -1,0 +1,176 @@
+// Converts JSON to an encoded message, using only the message's descriptor. Both spellings of a name are accepted, unknown names
+// are ignored, and null means absent. Integers may be numbers or strings, enums names or numbers. Otherwise it is as strict as
+// etcd's gateway, whose rules changed with 3.6.
+
+import Primitives
+import Protobuf
+
+package enum JSONRules: Sendable {
+    /// The rules of the 3.5 releases. Of a repeated name the last one counts, and of two members of a oneof the later field. Names
+    /// of enums must be known, and base64 is standard and padded.
+    case first
+    /// The rules since 3.6: a field must not appear twice, unknown enum names are ignored, and base64 may use either alphabet, with
+    /// or without padding.
+    case later
+}
+
+/// Remembers which fields of a message have occurred, with one bit for each.
+private struct Once {
+    private var fields: UInt64 = 0
+    private var oneofs: UInt64 = 0
+
+    /// What was expected instead of another field.
+    mutating func refusal(_ index: Int, _ field: FieldDescriptor, _ value: JSONValue) -> String? {
+        precondition(index < 64)
+        if fields & 1 << index != 0 { return "one value" }
+        fields |= 1 << index
+        guard let oneof = field.oneof, value != .null else { return nil }
+        if oneofs & 1 << oneof != 0 { return "one member of its oneof" }
+        oneofs |= 1 << oneof
+        return nil
+    }
+}
+
+extension JSONValue {
+    /// The encoded message that this value describes. Null means the empty message.
+    package func encoded(as descriptor: MessageDescriptor, _ rules: JSONRules = .first) throws(JSONError) -> Bytes {
+        try encoded(as: descriptor, path: descriptor.name, rules)
+    }
+
+    package func decoded<M: WireMessage>(_ type: M.Type = M.self) throws(JSONError) -> M {
+        let bytes = try encoded(as: M.descriptor)
+        do {
+            return try M(decoding: bytes)
+        } catch {
+            unreachable("\(M.descriptor.name) does not read what was written for it: \(error)")
+        }
+    }
+
+    private func encoded(as descriptor: MessageDescriptor, path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+        if case .null = self { return [] }
+        guard case .object(let members) = self else { throw mismatch(path, "object") }
+        var encodedFields: [Bytes] = Array(repeating: [], count: descriptor.fields.count)
+        var once = rules == .later ? Once() : nil
+        for member in members {
+            let index = descriptor.fields.firstIndex { $0.name == member.name || $0.jsonName == member.name }
+            guard let index else { continue }
+            let field = descriptor.fields[index]
+            if let refusal = once?.refusal(index, field, member.value) {
+                throw JSONError(.mismatch(path: "\(path).\(field.name)", expected: refusal, found: "another"), at: 0)
+            }
+            encodedFields[index] = try member.value.encoded(field: field, path: "\(path).\(field.name)", rules)
+        }
+        // The fields are in ascending order, so of two members of a oneof the one with the higher number wins.
+        return encodedFields.reduce(into: []) { $0 += $1 }
+    }
+
+    /// The field with its tags; empty when it is missing or has its default value.
+    private func encoded(field: FieldDescriptor, path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+        var bytes: Bytes = []
+        if case .null = self { return bytes }
+        guard field.isRepeated else {
+            try append(field, path, rules, &bytes)
+            return bytes
+        }
+        guard case .array(let values) = self else { throw mismatch(path, "array") }
+        guard field.label == .packed else {
+            for (i, value) in values.enumerated() { try value.append(field, "\(path)[\(i)]", rules, &bytes) }
+            return bytes
+        }
+        var packed: Bytes = []
+        for (i, value) in values.enumerated() {
+            if let number = try value.number(field, "\(path)[\(i)]", rules) { packed.appendVarint(number) }
+        }
+        bytes.appendWire(field.number, bytes: packed.rawSpan)
+        return bytes
+    }
+
+    private func append(
+        _ field: FieldDescriptor, _ path: String, _ rules: JSONRules, _ bytes: inout Bytes
+    ) throws(JSONError) {
+        let isDefaultLeftOut = field.label == .implicit
+        switch field.kind {
+        case .message(let descriptor):
+            if case .null = self { throw mismatch(path, "object") }
+            let message = try encoded(as: descriptor(), path: path, rules)
+            bytes.appendWire(field.number, message: message.rawSpan)
+        case .string:
+            guard case .string(let text) = self else { throw mismatch(path, "string") }
+            append(field, Array(text.utf8), isDefaultLeftOut, &bytes)
+        case .bytes:
+            append(field, try base64(path, rules), isDefaultLeftOut, &bytes)
+        case .bool, .int32, .int64, .uint32, .uint64, .enumeration:
+            guard let value = try number(field, path, rules), value != 0 || !isDefaultLeftOut else { return }
+            bytes.appendVarint(UInt64(field.number) << 3)
+            bytes.appendVarint(value)
+        }
+    }
+
+    private func append(_ field: FieldDescriptor, _ payload: Bytes, _ isDefaultLeftOut: Bool, _ bytes: inout Bytes) {
+        if payload.isEmpty, isDefaultLeftOut { return }
+        bytes.appendWire(field.number, message: payload.rawSpan)
+    }
+
+    private func base64(_ path: String, _ rules: JSONRules) throws(JSONError) -> Bytes {
+        guard case .string(let text) = self else { throw mismatch(path, "base64 string") }
+        var digits = Array(text.utf8)
+        // As in MIME, line breaks are allowed within the text.
+        if digits.contains(0x0a) || digits.contains(0x0d) { digits.removeAll { $0 == 0x0a || $0 == 0x0d } }
+        guard let bytes = Base64.decode(digits.rawSpan, lenient: rules == .later) else {
+            throw mismatch(path, rules == .later ? "base64" : "standard base64 with padding")
+        }
+        return bytes
+    }
+
+    /// The varint of a number field; nil when the value is ignored.
+    private func number(_ field: FieldDescriptor, _ path: String, _ rules: JSONRules) throws(JSONError) -> UInt64? {
+        switch field.kind {
+        case .bool:
+            guard case .bool(let value) = self else { throw mismatch(path, "bool") }
+            return value ? 1 : 0
+        case .int64: return UInt64(bitPattern: try integer(path, Int64.self))
+        case .uint64: return try integer(path, UInt64.self)
+        case .int32: return UInt64(bitPattern: Int64(try integer(path, Int32.self)))
+        case .uint32: return UInt64(try integer(path, UInt32.self))
+        case .enumeration(let values):
+            if case .string(let name) = self {
+                guard let number = values.number(of: name) else {
+                    if rules == .later { return nil }
+                    throw mismatch(path, "value of \(values.name)")
+                }
+                return UInt64(bitPattern: Int64(number))
+            }
+            return UInt64(bitPattern: Int64(try integer(path, Int32.self)))
+        case .string, .bytes, .message: unreachable("\(path) is no number")
+        }
+    }
+
+    private func integer<I: FixedWidthInteger>(_ path: String, _: I.Type) throws(JSONError) -> I {
+        let text: String
+        switch self {
+        case .number(let literal): text = literal
+        case .string(let quoted): text = quoted
+        case .null, .bool, .array, .object: throw mismatch(path, "\(I.self)")
+        }
+        guard isInteger(text), let value = I(text) else { throw mismatch(path, "\(I.self)") }
+        return value
+    }
+
+    /// Whether the text is an integer in JSON's syntax, without a plus sign, leading zeros or a fraction.
+    private func isInteger(_ text: String) -> Bool {
+        var digits = Array(text.utf8)[...]
+        if digits.first == 0x2d { digits.removeFirst() }
+        guard let first = digits.first, digits.allSatisfy({ (0x30...0x39).contains($0) }) else { return false }
+        return first != 0x30 || digits.count == 1
+    }
+
+    private func mismatch(_ path: String, _ expected: String) -> JSONError {
+        let found =
+            switch self {
+            case .string(let text): "\"\(text.prefix(40))\""
+            case .number(let text): String(text.prefix(40))
+            case .null, .bool, .array, .object: typeName
+            }
+        return JSONError(.mismatch(path: path, expected: expected, found: found), at: 0)
+    }
+}

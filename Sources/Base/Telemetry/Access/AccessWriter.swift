@@ -1,0 +1,102 @@
+// Writes the access log on a thread of its own: a disk that is slow, full or gone never holds up whoever answers clients. What
+// waits is bounded; beyond that records are left out, counted, and the log says how many as soon as it can.
+
+import Glibc
+import Linux
+import Primitives
+
+import struct Synchronization.Atomic
+
+package final class AccessWriter: Sendable {
+    package static let waitingBytesMax = 16 << 20
+    package static let journal = "systemd/journal"
+    /// `journalctl -t covey-access`
+    package static let journalIdentifier = "covey-access"
+
+    private enum Output: Sendable {
+        case file(RotatingFileSink)
+        case journal(JournalSink)
+    }
+
+    private let queue = BlockingQueue<AccessPage>()
+    private let waitingBytes = Atomic(0)
+    private let lost = Atomic(0)
+
+    /// Records nobody will read, since the start.
+    package var lostCount: Int { lost.load(ordering: .relaxed) }
+
+    /// All that was handed over is written.
+    package var isIdle: Bool { waitingBytes.load(ordering: .relaxed) == 0 }
+
+    /// `place`: a file, or the journal.
+    package convenience init(to place: String, _ rotation: LogRotation) throws(SystemError) {
+        if place == Self.journal {
+            self.init(.journal(try JournalSink(identifier: Self.journalIdentifier, message: .bare)))
+        } else {
+            self.init(.file(try RotatingFileSink(place, .json, rotation)))
+        }
+    }
+
+    private init(_ output: Output) {
+        BackgroundThread(name: "access") { [self] in
+            var pen = Pen()
+            while let pages = queue.takeAll() {
+                for page in pages { write(page, with: &pen, to: output) }
+            }
+        }.detach()
+    }
+
+    /// Of the thread that writes.
+    private struct Pen {
+        var lines = AccessLines()
+        var text: Bytes = []
+        /// Of the records that were lost.
+        var toldCount = 0
+        /// The last write may have ended within a line.
+        var isTorn = false
+    }
+
+    package func write(_ page: AccessPage) {
+        guard waitingBytes.load(ordering: .relaxed) + page.weight <= Self.waitingBytesMax else { return lose(page.count) }
+        waitingBytes.add(page.weight, ordering: .relaxed)
+        queue.push(page)
+    }
+
+    private func lose(_ count: Int) { lost.add(count, ordering: .relaxed) }
+
+    /// Before the process ends. A disk that does not answer is not waited for.
+    package func finish() {
+        queue.close()
+        queue.waitUntilDone(atMost: 1_000_000_000)
+    }
+
+    private func write(_ page: AccessPage, with pen: inout Pen, to output: Output) {
+        defer { waitingBytes.subtract(page.weight, ordering: .relaxed) }
+        let lostNow = lostCount
+        pen.text.removeAll(keepingCapacity: true)
+        if lostNow > pen.toldCount { pen.lines.append(counter: "lost", lostNow - pen.toldCount, at: page.time, to: &pen.text) }
+        if page.omittedRefusals > 0 { pen.lines.append(counter: "omittedRefusals", page.omittedRefusals, at: page.time, to: &pen.text) }
+        switch output {
+        case .file(let file):
+            if pen.isTorn { pen.text.insert(0x0a, at: 0) }
+            pen.lines.append(page, to: &pen.text)
+            pen.isTorn = !file.write(lines: pen.text, at: page.time)
+            if pen.isTorn { return lose(page.count) }
+        case .journal(let journal):
+            for line in pen.text.split(separator: 0x0a) { journal.write(Self.journalRecord(Bytes(line) + [0x0a], page.time)) }
+            page.forEach { record, keys, caller, user, failure in
+                pen.text.removeAll(keepingCapacity: true)
+                pen.lines.append(record, keys: keys, caller: caller, user: user, failure: failure, to: &pen.text)
+                // By this field `covey who` finds it among millions.
+                journal.write(Self.journalRecord(pen.text, record.time, changed: record.isChange ? record.revision : nil))
+            }
+        }
+        pen.toldCount = lostNow
+    }
+
+    private static func journalRecord(_ line: Bytes, _ time: UInt64, changed revision: Int64? = nil) -> LogRecord {
+        LogRecord(
+            level: .info, time: time, file: #fileID, line: #line, message: String(decoding: line.dropLast(), as: UTF8.self),
+            fields: revision.map { [("changed-revision", .integer($0))] } ?? [])
+    }
+}

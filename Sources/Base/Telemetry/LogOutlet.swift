@@ -1,0 +1,141 @@
+// Sends lines to a reader that may be slow: a terminal, a pipe, the journal. The server must never wait for that reader. Otherwise
+// a terminal stopped by Ctrl-S, a full pipe or a hanging journal would cost a member its leadership. Lines that the reader does not
+// take yet wait here for a thread that sends them. Beyond a limit they are dropped, and the log says how many.
+
+import Glibc
+import Linux
+import Primitives
+
+final class LogOutlet: Sendable {
+    static let bytesMax = 1 << 20
+
+    /// The result of a write.
+    private enum Outcome { case taken, later, refused }
+
+    private struct State {
+        var waiting = Deque<Bytes>()
+        /// The bytes of the first waiting line that a terminal has already taken.
+        var sentCount = 0
+        var byteCount = 0
+        var leftOutCount = 0
+        var hasHelper = false
+    }
+
+    private let state = Mutex(State())
+    private let descriptor: Int32
+    private let isSocket: Bool
+    private let lossLine: @Sendable (LogRecord) -> Bytes
+
+    /// Takes over a connected socket and closes it at the end.
+    init(socket: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
+        descriptor = socket
+        isSocket = true
+        self.lossLine = lossLine
+    }
+
+    /// Nil for files, which have no reader, and for descriptors that this process cannot open a second time. A second one is needed
+    /// because the mode of a descriptor is shared with others, for example a shell.
+    init?(besides shared: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
+        var status = stat()
+        guard unsafe fstat(shared, &status) == 0 else { return nil }
+        self.lossLine = lossLine
+        switch status.st_mode & S_IFMT {
+        case S_IFSOCK:
+            isSocket = true
+            descriptor = fcntl(shared, F_DUPFD_CLOEXEC, 3)
+        case S_IFIFO, S_IFCHR:
+            isSocket = false
+            descriptor = unsafe open("/proc/self/fd/\(shared)", O_WRONLY | O_NONBLOCK | O_NOCTTY | O_CLOEXEC)
+        default: return nil
+        }
+        if descriptor < 0 { return nil }
+    }
+
+    deinit { close(descriptor) }
+
+    /// False when the line can never be delivered, because it is too long for a datagram or nobody reads any more.
+    @discardableResult func write(_ line: Bytes) -> Bool {
+        state.withLock { state in
+            if state.waiting.isEmpty {
+                switch send(line, &state.sentCount) {
+                case .taken: return true
+                case .refused: return false
+                case .later: break
+                }
+            }
+            // A line that is too long by itself may already be partly written, so it is not cut.
+            if state.waiting.isEmpty || state.byteCount + line.count <= LogOutlet.bytesMax {
+                tellLoss(&state)
+                enqueue(line, &state)
+            } else {
+                state.leftOutCount += 1
+            }
+            if !state.hasHelper {
+                state.hasHelper = true
+                BackgroundThread(name: "told") { [self] in while !handOn(within: 1_000) {} }.detach()
+            }
+            return true
+        }
+    }
+
+    /// Called before the process ends: a slow reader still gets the waiting lines.
+    func finish() {
+        let end = Clock.monotonic() + 1_000_000_000
+        while !state.withLock({ $0.waiting.isEmpty }), Clock.monotonic() < end { _ = handOn(within: 100) }
+    }
+
+    private func enqueue(_ line: Bytes, _ state: inout State) {
+        state.byteCount += line.count
+        state.waiting.append(line)
+    }
+
+    private func tellLoss(_ state: inout State) {
+        guard state.leftOutCount > 0 else { return }
+        let record = LogRecord(
+            level: .warn, time: Clock.wall(), file: #fileID, line: #line, message: "lines were left out because the log was not read",
+            fields: [("count", .integer(state.leftOutCount))])
+        state.leftOutCount = 0
+        enqueue(lossLine(record), &state)
+    }
+
+    /// Waits until the reader is ready, and writes as much as it takes. Returns true when nothing is left.
+    private func handOn(within milliseconds: Int32) -> Bool {
+        var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
+        _ = unsafe poll(&wish, 1, milliseconds)
+        let (isDone, hasMoved) = state.withLock { state in
+            let before = (state.waiting.count, state.sentCount)
+            while let line = state.waiting.first {
+                if send(line, &state.sentCount) == .later { return (false, before != (state.waiting.count, state.sentCount)) }
+                state.byteCount -= line.count
+                _ = state.waiting.removeFirst()
+                if state.waiting.isEmpty { tellLoss(&state) }
+            }
+            state.hasHelper = false
+            return (true, true)
+        }
+        // A terminal with room for a single byte reports that it is ready, but then takes nothing.
+        if !hasMoved { usleep(10_000) }
+        return isDone
+    }
+
+    private func send(_ line: Bytes, _ sentCount: inout Int) -> Outcome {
+        unsafe line.withUnsafeBytes { buffer in
+            while sentCount < buffer.count {
+                let rest = unsafe UnsafeRawBufferPointer(rebasing: buffer[sentCount...])
+                let count =
+                    unsafe isSocket
+                    ? Glibc.send(descriptor, rest.baseAddress, rest.count, Int32(MSG_DONTWAIT | MSG_NOSIGNAL))
+                    : Glibc.write(descriptor, rest.baseAddress, rest.count)
+                if count < 0 && errno == EINTR { continue }
+                if count < 0 && errno == EAGAIN { return .later }
+                if count <= 0 {
+                    sentCount = 0
+                    return .refused
+                }
+                sentCount += count
+            }
+            sentCount = 0
+            return .taken
+        }
+    }
+}

@@ -1,0 +1,90 @@
+// Where log lines are written: to a descriptor, or to a file opened for appending. The journal is in JournalSink.swift, rotation in
+// RotatingFile.swift. A sink is used under the log's lock and never throws, because there is nobody left to tell.
+
+import Glibc
+import Linux
+import Primitives
+import Synchronization
+
+package protocol LogSink: Sendable {
+    func write(_ record: LogRecord)
+    func reopen()
+    /// Must be called before the process ends.
+    func finish()
+}
+
+extension LogSink {
+    package func reopen() {}
+    package func finish() {}
+}
+
+/// Writes to a descriptor that somebody else owns, usually stderr.
+package final class DescriptorSink: LogSink {
+    private let descriptor: Int32
+    private let format: LogFormat
+    private let outlet: LogOutlet?
+
+    package init(_ descriptor: Int32, _ format: LogFormat) {
+        self.descriptor = descriptor
+        self.format = format
+        outlet = LogOutlet(besides: descriptor) { format.line($0) }
+    }
+
+    package func write(_ record: LogRecord) {
+        let line = format.line(record)
+        if let outlet { outlet.write(line) } else { LogFile.writeAll(line, to: descriptor) }
+    }
+
+    package func finish() { outlet?.finish() }
+}
+
+/// Appends to a file, which is created with mode 0600.
+package final class FileSink: LogSink {
+    private let path: String
+    private let format: LogFormat
+    private let descriptor: Atomic<Int32>
+
+    package init(_ path: String, _ format: LogFormat) throws(SystemError) {
+        self.path = path
+        self.format = format
+        descriptor = Atomic(try LogFile.open(path))
+    }
+
+    deinit { close(descriptor.load(ordering: .relaxed)) }
+
+    package func write(_ record: LogRecord) {
+        LogFile.writeAll(format.line(record), to: descriptor.load(ordering: .relaxed))
+    }
+
+    /// If the path cannot be opened now, the old file stays in use.
+    package func reopen() {
+        do {
+            let fresh = try LogFile.open(path)
+            close(descriptor.exchange(fresh, ordering: .relaxed))
+        } catch {
+            LogFile.writeAll(Array("cannot reopen the log: \(error)\n".utf8), to: STDERR_FILENO)
+        }
+    }
+}
+
+enum LogFile {
+    static func open(_ path: String) throws(SystemError) -> Int32 {
+        let descriptor = unsafe Glibc.open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0o600)
+        guard descriptor >= 0 else { throw SystemError("open", path) }
+        return descriptor
+    }
+
+    /// False when some of it could not be written.
+    @discardableResult static func writeAll(_ bytes: Bytes, to descriptor: Int32) -> Bool {
+        unsafe bytes.withUnsafeBytes { buffer in
+            var done = 0
+            while done < buffer.count {
+                let count = unsafe Glibc.write(descriptor, buffer.baseAddress! + done, buffer.count - done)
+                if count < 0 && errno == EINTR { continue }
+                if count <= 0 { return false }
+                done += count
+            }
+            return true
+        }
+    }
+}

@@ -1,0 +1,100 @@
+// Compresses and decompresses Zstandard: bytes in, bytes out, in constant memory. The format is that of the `zstd` command. Each
+// frame carries a checksum of its content.
+
+import CZstandard
+import Primitives
+
+package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible {
+    case damaged(reason: String)
+    /// The last frame is incomplete.
+    case cutOff
+
+    package var description: String {
+        switch self {
+        case .damaged(let reason): "the compressed data is damaged: \(reason)"
+        case .cutOff: "the compressed data ends early"
+        }
+    }
+}
+
+@safe package final class ZstandardCompressor {
+    private let context: OpaquePointer
+    private var room: [UInt8]
+
+    /// `level`: 1 is fast, 3 usual, 19 small. Higher levels cost more than they gain.
+    package init(level: Int = 3) {
+        guard let context = unsafe ZSTD_createCCtx() else { unreachable("there is no memory for compression") }
+        unsafe self.context = context
+        room = [UInt8](repeating: 0, count: ZSTD_CStreamOutSize())
+        for (name, value) in [(ZSTD_c_compressionLevel, Int32(min(max(level, 1), 19))), (ZSTD_c_checksumFlag, 1)] {
+            let result = unsafe ZSTD_CCtx_setParameter(context, name, value)
+            invariant(ZSTD_isError(result) == 0, "zstd has the setting \(name.rawValue)")
+        }
+    }
+
+    deinit { unsafe ZSTD_freeCCtx(context) }
+
+    /// Appends the output that is ready; the rest comes with later calls.
+    package func compress(_ bytes: RawSpan, into output: inout [UInt8]) { run(bytes, ZSTD_e_continue, &output) }
+
+    /// Ends the frame. Later data begins another one. Readers join the frames into one text.
+    package func finish(into output: inout [UInt8]) {
+        let nothing: [UInt8] = []
+        run(nothing.rawSpan, ZSTD_e_end, &output)
+    }
+
+    private func run(_ bytes: RawSpan, _ directive: ZSTD_EndDirective, _ output: inout [UInt8]) {
+        unsafe bytes.withUnsafeBytes { source in
+            var input = unsafe ZSTD_inBuffer(src: source.baseAddress, size: source.count, pos: 0)
+            while true {
+                let (left, written) = unsafe room.withUnsafeMutableBytes { target in
+                    var place = unsafe ZSTD_outBuffer(dst: target.baseAddress, size: target.count, pos: 0)
+                    let left = unsafe ZSTD_compressStream2(context, &place, &input, directive)
+                    return unsafe (left, place.pos)
+                }
+                invariant(ZSTD_isError(left) == 0, "compressing bytes in memory cannot fail")
+                output += room[..<written]
+                let isTaken = unsafe input.pos == input.size
+                if directive == ZSTD_e_end ? left == 0 : isTaken { return }
+            }
+        }
+    }
+}
+
+@safe package final class ZstandardDecompressor {
+    private let context: OpaquePointer
+    private var room: [UInt8]
+    /// True before the first byte and after the end of a frame.
+    private var isAtEnd = true
+
+    /// Like the zstd command by default, refuses frames that need a window of more than 128 MiB.
+    package init() {
+        guard let context = unsafe ZSTD_createDCtx() else { unreachable("there is no memory for decompression") }
+        unsafe self.context = context
+        room = [UInt8](repeating: 0, count: ZSTD_DStreamOutSize())
+    }
+
+    deinit { unsafe ZSTD_freeDCtx(context) }
+
+    /// Continues at `offset` and appends at most one piece of 128 KiB, because a few bytes can expand to gigabytes. False when all
+    /// of `bytes` was processed.
+    package func decompress(_ bytes: RawSpan, at offset: inout Int, into output: inout [UInt8]) throws(ZstandardError) -> Bool {
+        let (left, written, position) = unsafe bytes.withUnsafeBytes { source in
+            var input = unsafe ZSTD_inBuffer(src: source.baseAddress, size: source.count, pos: offset)
+            return unsafe room.withUnsafeMutableBytes { target in
+                var place = unsafe ZSTD_outBuffer(dst: target.baseAddress, size: target.count, pos: 0)
+                let left = unsafe ZSTD_decompressStream(context, &place, &input)
+                return unsafe (left, place.pos, input.pos)
+            }
+        }
+        guard ZSTD_isError(left) == 0 else { throw .damaged(reason: unsafe String(cString: ZSTD_getErrorName(left))) }
+        if position > offset || written > 0 { isAtEnd = left == 0 }
+        offset = position
+        output += room[..<written]
+        // After a full piece there may be more output, even if all input was used.
+        return offset < bytes.byteCount || written == room.count
+    }
+
+    /// Throws if the last frame is incomplete.
+    package func finish() throws(ZstandardError) { if !isAtEnd { throw .cutOff } }
+}

@@ -1,0 +1,14 @@
+// Notices when a member's data folder is gone. The server may still be running without noticing.
+
+import Crypto
+import Planner
+
+enum DataLook: HostLook {
+    static func look(_ member: MemberSite, _ host: HostKeeper) -> Finding? {
+        if Trouble.isDataAway(by: host.lastOperation(member.cluster), member.unit) { return nil }
+        let data = member.data + "/member"
+        guard let gone = [data, member.log].first(where: { !KeyFile.exists($0) }) else { return nil }
+        let loss = member.unit.mainProcess > 0 ? ", and its server still runs: what only the server has is lost when it ends" : ""
+        return Finding(trouble: .data, evidence: "\(host.shown(gone)) is gone\(loss)", remedy: "covey member rebuild \(host.host.name)")
+    }
+}

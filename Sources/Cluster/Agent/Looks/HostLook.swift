@@ -1,0 +1,40 @@
+// Checks by the agent for problems that the member does not report. Each has its own file and an entry in `HostLooks`. Findings
+// appear in `covey status` and `covey doctor`, in the agent's status line, in the metrics, and in the journal when they begin and
+// end. `Trouble` decides how serious they are.
+
+import Inventory
+import Planner
+import Protobuf
+
+protocol HostLook: SendableMetatype {
+    /// Called on the host's thread every few seconds, so it must be fast. Returns nil when all is well.
+    static func look(_ member: MemberSite, _ host: HostKeeper) -> Finding?
+}
+
+enum HostLooks {
+    static let all: [any HostLook.Type] = [
+        DiskLook.self, DataLook.self, DamageLook.self, OwnerLook.self, SilenceLook.self, RestartLook.self, BackupLook.self,
+    ]
+}
+
+struct Finding {
+    var trouble: Trouble
+    /// What was found.
+    var evidence: String
+    /// What to do about it.
+    var remedy: String
+
+    var check: AgentPB.Check {
+        AgentPB.Check(name: trouble.rawValue, verdict: trouble.verdict, evidence: evidence, remedy: remedy)
+    }
+}
+
+/// A member that was started, and the place of its data.
+struct MemberSite {
+    var cluster: String
+    var inventory: Inventory?
+    var unit: AgentPB.UnitState
+    /// An absolute path that includes the agent's root.
+    var data: String
+    var log: String
+}

@@ -1,0 +1,88 @@
+// Selects the program with which the member is started next. The running one continues until it is restarted.
+
+import GRPC
+import Glibc
+import Inventory
+import Operations
+import Protobuf
+
+extension AgentPB.ActivateSlotRequest: StepRequest {}
+
+struct ActivateProgram: HostStep {
+    static let method = RPC.Agent.activateSlot
+    static let isForConductors = true
+    static func name(_ request: AgentPB.ActivateSlotRequest) -> String { "activate" }
+
+    private let order: Authorised<AgentPB.ActivateSlotRequest>
+    private let host: HostKeeper
+    private let hosted: HostedCluster
+    /// The program in the slot.
+    private var target = ""
+
+    init(_ order: Authorised<AgentPB.ActivateSlotRequest>, _ host: HostKeeper) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    /// Allows only what the inventory file names.
+    static func check(
+        _ request: AgentPB.ActivateSlotRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
+    ) throws(GRPCStatus) {
+        let inventory = file.inventory
+        let slot = host.slots.slot(request.slot)
+        let sha256 = slot?.manifest.sha256
+        let isNamed =
+            if inventory.installedProgram != nil {
+                request.slot.isEmpty
+            } else if inventory.artifact.file == nil {
+                sha256 != nil && sha256 == host.packageDigest.of(host.packageProgram)
+            } else {
+                // The program must be signed, or named by its digest in the file on this very host. Only operators may accept an
+                // unsigned one.
+                slot != nil && slot?.origin == "upload" && (inventory.artifact.sha256 ?? sha256) == sha256
+                    && (inventory.version ?? slot?.manifest.version) == slot?.manifest.version
+                    && (slot?.signer.isEmpty == false || inventory.artifact.sha256 != nil)
+            }
+        guard isNamed else { throw host.denied("an agent may not choose the program \"\(request.slot)\"") }
+    }
+
+    private var link: String { host.folders.program(order.cluster) }
+
+    mutating func look() throws(GRPCStatus) -> String? {
+        try hosted.files.makeFolder()
+        if order.slot.isEmpty {
+            guard host.linkTarget(link).isEmpty else { return nil }
+            // Another release may have been installed in the same place.
+            try hosted.files.renderForProgram()
+            return Self.package
+        }
+        guard let slot = host.slots.slot(order.slot) else {
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no slot \(order.slot)")
+        }
+        try host.perform { () throws(SlotFailure) in try host.slots.check(slot) }
+        target = host.slots.path(slot)
+        guard host.linkTarget(link) == target else { return nil }
+        // A crash may have come between the link and the unit.
+        try hosted.files.renderForProgram()
+        return order.slot
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let before = host.linkTarget(link)
+        let old = hosted.program.slotName(before) ?? Self.package
+        if !before.isEmpty { try host.pointLink(host.folders.previousProgram(order.cluster), to: before) }
+        host.crashPoint("activate/kept")
+        if order.slot.isEmpty {
+            unsafe unlink(link)
+            Folder.sync(of: link)
+        } else {
+            try host.pointLink(link, to: target)
+        }
+        host.crashPoint("activate/linked")
+        try hosted.files.renderForProgram()
+        guard !order.slot.isEmpty else { return "\(old) -> \(Self.package)" }
+        let removed = host.slots.clean(inUse: hosted.program.slotsInUse(), now: host.now)
+        return "\(old) -> \(order.slot)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
+    }
+
+    private static let package = "the package's program"
+}

@@ -1,0 +1,52 @@
+// A permission to change a host. Only the authority check can create an `Authorised`, and steps accept nothing else, so nobody can
+// forget the check.
+
+import GRPC
+import Protobuf
+
+/// The request of a step.
+protocol StepRequest: WireMessage {
+    var header: AgentPB.StepHeader? { get }
+    /// Why the request is invalid; nil when it can be examined.
+    var complaint: String? { get }
+}
+
+extension StepRequest {
+    var complaint: String? { nil }
+}
+
+/// A request from a caller who has the right to make it, in an operation that holds the cluster.
+@dynamicMemberLookup struct Authorised<Request: StepRequest> {
+    let request: Request
+    let header: AgentPB.StepHeader
+    /// Ordered by another host's agent, which applies the inventory file that is on both hosts.
+    let isConducted: Bool
+
+    fileprivate init(_ request: Request, _ header: AgentPB.StepHeader, isConducted: Bool) {
+        self.request = request
+        self.header = header
+        self.isConducted = isConducted
+    }
+
+    var cluster: String { header.cluster }
+    subscript<Value>(dynamicMember path: KeyPath<Request, Value>) -> Value { request[keyPath: path] }
+}
+
+extension HostKeeper {
+    /// `caller`: the name in the certificate: `operator`, `operator:alice`, `agent:kv1`.
+    func authorise<Step: AskedStep>(
+        _ step: Step.Type, _ request: Step.Request, by caller: String
+    ) throws(GRPCStatus) -> Authorised<Step.Request> {
+        if let complaint = request.complaint { throw GRPCStatus(.invalidArgument, "\(host.name): \(complaint)") }
+        guard let header = request.header else { throw GRPCStatus(.invalidArgument, "a step needs a header") }
+        try checkName(header.cluster)
+        let claims = cluster(header.cluster).claims
+        let isConducted = !Self.isOperator(caller)
+        if isConducted {
+            guard Step.isForConductors else { throw denied("\(caller) may not request the step \(Step.name(request))") }
+            try Step.check(request, conductedBy: try claims.conducted(caller, header), self)
+        }
+        try claims.admit(header, Step.name(request))
+        return Authorised(request, header, isConducted: isConducted)
+    }
+}

@@ -1,0 +1,33 @@
+// Requests a full backup now. The step only records the request; the backup process looks for it every second.
+
+import Backup
+import Crypto
+import GRPC
+import JSON
+import Linux
+import Planner
+
+struct BeginBackup: OrderedStep, HostStep {
+    typealias Order = BackUpNow
+
+    private let order: Authorised<Ordered<BackUpNow>>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<Ordered<BackUpNow>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    func look() throws(GRPCStatus) -> String? {
+        guard host.storedInventory(order.cluster)?.backup != nil else {
+            throw GRPCStatus(.failedPrecondition, "the inventory in effect names no target for backups (spec.backup.targets)")
+        }
+        guard host.backupReport(order.cluster)?.isTaking == true else {
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) does not take the backups of \(order.cluster) now")
+        }
+        return nil
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let path = host.folders.backups(order.cluster) + "/" + BackupWork.wishName
+        try host.perform { () throws(PKIError) in try KeyFile.write([], to: path, mode: 0o644) }
+        return "it begins"
+    }
+}

@@ -1,0 +1,90 @@
+// Starts and stops the server of this host's member, sets whether it may be started at all, and pauses or resumes operations.
+
+import Crypto
+import GRPC
+import Glibc
+import Protobuf
+
+extension AgentPB.ControlRequest: StepRequest {}
+
+struct ControlServer: HostStep {
+    static let method = RPC.Agent.control
+    static let isForConductors = true
+    static func name(_ request: AgentPB.ControlRequest) -> String { request.verbs.map(word).joined(separator: "+") }
+
+    private let order: Authorised<AgentPB.ControlRequest>
+    private let host: HostKeeper
+    private let hosted: HostedCluster
+
+    init(_ order: Authorised<AgentPB.ControlRequest>, _ host: HostKeeper) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    static func check(
+        _ request: AgentPB.ControlRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
+    ) throws(GRPCStatus) {
+        for verb in request.verbs where ![.start, .restart, .enable, .unmask].contains(verb) {
+            throw host.denied("an agent may not \(word(verb)) a server")
+        }
+        guard request.verbs.contains(.unmask) else { return }
+        guard try host.ledger(file.inventory.name)?.members.contains(where: { $0.name == host.host.name }) == true else {
+            throw host.denied("this host is not a member, so its server stays masked")
+        }
+    }
+
+    /// An operator's order to restart is always carried out.
+    func look() throws(GRPCStatus) -> String? {
+        guard order.isConducted, order.verbs.contains(.restart) else { return nil }
+        let unit = try state()
+        let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.program.needsOtherProgram(unit)
+        return isNeeded ? nil : "it runs with the settings on disk"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        for verb in order.verbs { try carryOut(verb) }
+        let state = try state()
+        return "\(state.active) (\(state.sub))"
+    }
+
+    private func state() throws(GRPCStatus) -> AgentPB.UnitState {
+        try host.perform { () throws(BackendError) in try host.backend.state(order.cluster) }
+    }
+
+    private func carryOut(_ verb: AgentPB.ControlRequest.Verb) throws(GRPCStatus) {
+        let (cluster, backend) = (order.cluster, host.backend)
+        let pauseFile = host.folders.records(cluster) + "/paused"
+        switch verb {
+        case .start, .restart:
+            try hosted.data.guardIdentity()
+            try hosted.program.guardProgram()
+            try host.perform { () throws(BackendError) in
+                if try backend.needsReload(cluster) { try backend.reload() }
+                if verb == .start { try backend.start(cluster) } else { try backend.restart(cluster) }
+            }
+            try hosted.program.noteStarted()
+        case .stop: try host.perform { () throws(BackendError) in try backend.stop(cluster) }
+        case .enable, .disable: try host.perform { () throws(BackendError) in try backend.setEnabled(cluster, verb == .enable) }
+        case .mask, .unmask: try host.perform { () throws(BackendError) in try backend.setMasked(cluster, verb == .mask) }
+        case .pause:
+            let text = order.reason.isEmpty ? "no reason given" : order.reason
+            try host.perform { () throws(PKIError) in try KeyFile.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
+        case .resume: unsafe unlink(pauseFile)
+        default: throw GRPCStatus(.invalidArgument, "there is no such verb: \(verb.rawValue)")
+        }
+    }
+
+    static func word(_ verb: AgentPB.ControlRequest.Verb) -> String {
+        switch verb {
+        case .start: "start"
+        case .stop: "stop"
+        case .restart: "restart"
+        case .enable: "enable"
+        case .disable: "disable"
+        case .mask: "mask"
+        case .unmask: "unmask"
+        case .pause: "pause"
+        case .resume: "resume"
+        default: "verb-\(verb.rawValue)"
+        }
+    }
+}

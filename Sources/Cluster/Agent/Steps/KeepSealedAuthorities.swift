@@ -1,0 +1,24 @@
+// Stores the cluster's sealed authorities for its backups. Without them a cluster restored from nothing would get new authorities,
+// and every client would have to trust them.
+
+import Crypto
+import GRPC
+import JSON
+import Planner
+
+struct KeepSealedAuthorities: OrderedStep, HostStep {
+    typealias Order = KeepAuthorities
+
+    private let order: Authorised<Ordered<KeepAuthorities>>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<Ordered<KeepAuthorities>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    func act() throws(GRPCStatus) -> String {
+        let wanted: KeepAuthorities = order.wanted()
+        let path = host.folders.sealedAuthorities(order.cluster)
+        // Nobody on this host can open it.
+        try host.perform { () throws(PKIError) in try KeyFile.write(wanted.sealed, to: path, mode: 0o644) }
+        return "\(wanted.sealed.count) bytes, sealed"
+    }
+}

@@ -1,0 +1,64 @@
+// Makes keys on this host, which never leave it, and requests for certificates of the member or the agent. The operator issues the
+// certificates.
+
+import Crypto
+import GRPC
+import Inventory
+import Operations
+import Planner
+import Protobuf
+
+extension AgentPB.RequestCertificatesRequest: StepRequest {
+    var isOfAgent: Bool { names == [AgentIdentity.name] }
+
+    var complaint: String? {
+        if isOfAgent { return nil }
+        return names.first { LeafKind(rawValue: $0) == nil }.map { "there are no certificates of kind \"\($0)\"" }
+    }
+}
+
+struct MakeKeys: HostStep {
+    static let method = RPC.Agent.requestCertificates
+    static func name(_ request: AgentPB.RequestCertificatesRequest) -> String { request.isOfAgent ? "identity-key" : "keys" }
+
+    private let order: Authorised<AgentPB.RequestCertificatesRequest>
+    private let host: HostKeeper
+    private var requests: [AgentPB.SigningRequestFile] = []
+
+    init(_ order: Authorised<AgentPB.RequestCertificatesRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        if order.request.isOfAgent {
+            requests.append(try host.identity.begin())
+            return "made a key for the agent's identity"
+        }
+        let hosted = host.cluster(order.cluster)
+        let folder = host.folders.nextTLS(order.cluster)
+        let given = try hosted.claims.givenKinds(order.header)
+        try hosted.files.makeFolder()
+        try host.perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o750) }
+        if !given.isEmpty { try hosted.certificates.takeGiven(given, try hosted.claims.declared(order.header), into: folder) }
+        for name in order.names where !given.contains(where: { $0.rawValue == name }) {
+            requests.append(
+                try host.perform { () throws(PKIError) in
+                    let key = try PrivateKey.generate()
+                    try KeyFile.write(key.pem, to: "\(folder)/\(name).key", mode: 0o600)
+                    return AgentPB.SigningRequestFile(name: name, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
+                })
+        }
+        let made = requests.map(\.name).joined(separator: ", ")
+        let taken = given.map(\.rawValue).joined(separator: ", ")
+        return (made.isEmpty ? "" : "made \(made)") + (taken.isEmpty ? "" : " took \(taken), made elsewhere")
+    }
+
+    func answer(isChanged: Bool, evidence: String) -> AgentPB.RequestCertificatesResponse { .init(requests: requests) }
+}
+
+extension Claims {
+    /// The certificates that are made elsewhere, according to the operation's inventory.
+    func givenKinds(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> [LeafKind] {
+        guard hosted.records.lastOperation()?.inventory.isEmpty == false else { return [] }
+        let inventory = try declared(header)
+        return LeafKind.allCases.filter { GivenLeaf.folder($0, inventory) != nil }
+    }
+}

@@ -1,0 +1,73 @@
+// Moves a member's data aside without ever deleting it. The server must be stopped.
+
+import Crypto
+import GRPC
+import Glibc
+import Linux
+import Planner
+import Protobuf
+
+extension AgentPB.QuarantineRequest: StepRequest {}
+
+struct SetDataAside: HostStep {
+    static let method = RPC.Agent.quarantine
+    static func name(_ request: AgentPB.QuarantineRequest) -> String { "quarantine" }
+
+    private let order: Authorised<AgentPB.QuarantineRequest>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<AgentPB.QuarantineRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    private var folders: AgentFolders { host.folders }
+
+    func look() throws(GRPCStatus) -> String? {
+        let state = try host.perform { () throws(BackendError) in try host.backend.state(order.cluster) }
+        guard state.active == "inactive" || state.active == "failed" else {
+            throw GRPCStatus(
+                .failedPrecondition,
+                "the server on \(host.host.name) is \(state.active); stop it before its data is set aside")
+        }
+        let inventory = host.storedInventory(order.cluster)
+        let isThere =
+            KeyFile.exists(folders.data(order.cluster, inventory) + "/member")
+            || KeyFile.exists(host.identityFile(order.cluster, inventory))
+        return isThere ? nil : "there is no data"
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        let cluster = order.cluster
+        let inventory = host.storedInventory(cluster)
+        let data = folders.data(cluster, inventory)
+        let label = order.label.isEmpty ? "data" : order.label
+        guard isPlainName(label) else { throw GRPCStatus(.invalidArgument, "\"\(label)\" is not a valid name for a folder") }
+        let parent = data.lastIndex(of: "/").map { String(data[..<$0]) } ?? data
+        func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }
+        let place = try move(
+            data + "/member", host.identityFile(cluster, inventory), to: places(HostKeeper.freeMoment(host.now, places)))
+        if let wal = inventory?.walDirectory.map({ folders.root + $0 }), KeyFile.exists(wal) {
+            guard unsafe rename(wal, HostKeeper.freePath(host.now) { "\(wal).quarantine-\($0)" }) == 0 else {
+                throw GRPCStatus(.failedPrecondition, "\(SystemError("rename", wal))")
+            }
+        }
+        return place
+    }
+
+    /// Moves the data to the first place on the same file system.
+    private func move(_ data: String, _ identity: String, to places: [String]) throws(GRPCStatus) -> String {
+        var failure = SystemError("rename", data, code: EXDEV)
+        for place in places {
+            try host.perform { () throws(PKIError) in try KeyFile.makeFolder(place) }
+            if KeyFile.exists(data), unsafe rename(data, place + "/member") != 0 {
+                failure = SystemError("rename", data)
+                continue
+            }
+            if KeyFile.exists(identity) {
+                guard let bytes = try? KeyFile.read(identity).bytes else { continue }
+                try host.perform { () throws(PKIError) in try KeyFile.write(bytes, to: place + "/identity.json", mode: 0o600) }
+                unsafe unlink(identity)
+            }
+            return place
+        }
+        throw GRPCStatus(.failedPrecondition, "\(failure)")
+    }
+}

@@ -1,0 +1,61 @@
+// Installs certificates that the operator has issued for keys of this host's member or agent. Renaming one link puts them into use.
+
+import Crypto
+import GRPC
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+extension AgentPB.InstallCertificatesRequest: StepRequest {
+    fileprivate var ofAgent: AgentPB.CertificateFile? { certificates.first?.name == AgentIdentity.name ? certificates.first : nil }
+}
+
+struct TakeCertificates: HostStep {
+    static let method = RPC.Agent.installCertificates
+    static func name(_ request: AgentPB.InstallCertificatesRequest) -> String { request.ofAgent == nil ? "certificates" : "identity" }
+
+    private let order: Authorised<AgentPB.InstallCertificatesRequest>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<AgentPB.InstallCertificatesRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    func act() throws(GRPCStatus) -> String {
+        if let own = order.request.ofAgent { return "serial \(try host.identity.take(own.pem)) on the wire" }
+        let hosted = host.cluster(order.cluster)
+        let next = host.folders.nextTLS(order.cluster)
+        let given = try hosted.claims.givenKinds(order.header)
+        let first = order.certificates.first?.name ?? given.first?.rawValue
+        guard KeyFile.exists(next), let first else {
+            throw GRPCStatus(.failedPrecondition, "no keys were made for these certificates")
+        }
+        try host.perform { () throws(PKIError) in try write(to: next, without: given) }
+        try hosted.generations.giveAll(next)
+        let leaf = try host.perform { () throws(PKIError) in try Certificate.load("\(next)/\(first).crt")[0] }
+        let serial = Hexadecimal.encode(leaf.serial)
+        try hosted.generations.enter(hosted.generations.new(serial), from: next)
+        try hosted.generations.linkClientFiles()
+        hosted.renewal.failure = nil
+        hosted.generations.removeOld()
+        return "serial \(serial)"
+    }
+
+    private func write(to next: String, without given: [LeafKind]) throws(PKIError) {
+        let issued = AuthorityRole.allCases.filter { role in !given.contains { $0.authority == role } }.map { "\($0.rawValue)-ca" }
+        for file in order.authorities where issued.contains(file.name) {
+            _ = try Certificate.chain(pem: file.pem, source: file.name)
+            try KeyFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+        }
+        for file in order.certificates where LeafKind(rawValue: file.name).map({ !given.contains($0) }) == true {
+            let chain = try Certificate.chain(pem: file.pem, source: file.name)
+            let key = try PrivateKey.load("\(next)/\(file.name).key")
+            guard chain[0].belongs(to: key) else {
+                throw PKIError.mismatch(certificate: file.name, key: "the key made on \(host.host.name)")
+            }
+            guard chain[0].notBefore <= host.now else {
+                throw PKIError.library(what: file.name, reason: "is not valid yet; compare the clocks")
+            }
+            try KeyFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+        }
+    }
+}

@@ -1,0 +1,34 @@
+// Receives a piece of a program that was offered, or of a backup that is expected. The file has no final name yet, and the step
+// that gives it one checks the whole file.
+
+import GRPC
+import Operations
+import Protobuf
+
+extension AgentPB.UploadArtifactRequest: StepRequest {}
+
+struct UploadProgram: HostStep {
+    static let method = RPC.Agent.uploadArtifact
+    static let isRecorded = false
+    static func name(_ request: AgentPB.UploadArtifactRequest) -> String { "upload" }
+
+    private let order: Authorised<AgentPB.UploadArtifactRequest>
+    private let host: HostKeeper
+    private var received: UInt64 = 0
+
+    init(_ order: Authorised<AgentPB.UploadArtifactRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        if let size = try host.takeBackup(order.request, order.cluster) {
+            received = size
+            return ""
+        }
+        received = try host.perform { () throws(SlotFailure) in
+            try host.slots.append(order.sha256, at: order.offset, order.data)
+        }
+        host.crashPoint("upload/acted")
+        return ""
+    }
+
+    func answer(isChanged: Bool, evidence: String) -> AgentPB.UploadArtifactResponse { .init(received: received) }
+}

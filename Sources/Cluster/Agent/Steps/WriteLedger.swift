@@ -1,0 +1,105 @@
+// Records the membership that the operation has decided. A host that is no longer a member stops its server here.
+
+import Crypto
+import GRPC
+import Glibc
+import JSON
+import Operations
+import Planner
+import Protobuf
+
+extension AgentPB.WriteLedgerRequest: StepRequest {}
+
+struct WriteLedger: HostStep {
+    static let method = RPC.Agent.writeLedger
+    static let isForConductors = true
+    static func name(_ request: AgentPB.WriteLedgerRequest) -> String { "ledger" }
+
+    private let order: Authorised<AgentPB.WriteLedgerRequest>
+    private let host: HostKeeper
+    private let hosted: HostedCluster
+
+    init(_ order: Authorised<AgentPB.WriteLedgerRequest>, _ host: HostKeeper) {
+        (self.order, self.host, hosted) = (order, host, host.cluster(order.cluster))
+    }
+
+    /// An agent may add members named in the file. It may neither remove anybody nor create a cluster where there was one before.
+    static func check(
+        _ request: AgentPB.WriteLedgerRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
+    ) throws(GRPCStatus) {
+        guard let wanted = Ledger(text: request.ledger) else { throw host.denied("an agent may not set a ledger aside") }
+        let records = host.cluster(file.inventory.name).records
+        let current = try records.ledger()
+        guard current != nil || !records.hadLedger() else {
+            throw host.denied("a cluster of this name was here before; an operator has to make the next one")
+        }
+        let known = current?.members ?? []
+        for member in known where member.wasStarted && !wanted.members.contains(where: { $0.peerURL == member.peerURL }) {
+            throw host.denied("an agent may not remove \(member.name)")
+        }
+        for member in wanted.members where current != nil || wanted.state == .pending {
+            let isNamed = file.inventory.voters.contains { $0.name == member.name && $0.peerURL == member.peerURL }
+            guard isNamed || known.contains(where: { $0.peerURL == member.peerURL }) else {
+                throw host.denied("\(member.name) is not a voter in the inventory file")
+            }
+        }
+    }
+
+    func look() throws(GRPCStatus) -> String? {
+        let current = try hosted.records.ledger()
+        guard let wanted = try wanted() else { return KeyFile.exists(host.folders.ledger(order.cluster)) ? nil : "there is none" }
+        if let current, current != wanted { try check(wanted, after: current) }
+        // An earlier attempt may have been interrupted between the ledger and its server.
+        guard current == wanted else { return nil }
+        return try runsInVain(wanted) ? nil : word(wanted)
+    }
+
+    func act() throws(GRPCStatus) -> String {
+        guard let wanted = try wanted() else { return try setAside() }
+        if try hosted.records.ledger() != wanted { try hosted.records.keep(wanted) }
+        guard try runsInVain(wanted) else { return word(wanted) }
+        try host.perform { () throws(BackendError) in try hosted.server.standDown() }
+        return word(wanted) + ", not a member: its server is stopped and masked"
+    }
+
+    private func word(_ ledger: Ledger) -> String { "\(ledger.state.rawValue), generation \(ledger.generation)" }
+
+    /// The ledger in the order; nil to delete the current one.
+    private func wanted() throws(GRPCStatus) -> Ledger? {
+        if order.ledger.isEmpty { return nil }
+        guard let json = try? JSONValue(parsing: order.ledger), let wanted = Ledger(json), wanted.cluster == order.cluster else {
+            throw GRPCStatus(.invalidArgument, "what was sent is not a ledger of \(order.cluster)")
+        }
+        return wanted
+    }
+
+    private func check(_ wanted: Ledger, after current: Ledger) throws(GRPCStatus) {
+        guard current.token == wanted.token else {
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has the ledger of another cluster of this name")
+        }
+        guard current.generation <= wanted.generation else {
+            throw GRPCStatus(
+                .failedPrecondition, "\(host.host.name) knows generation \(current.generation), newer than \(wanted.generation)")
+        }
+        guard current.state == .pending || wanted.state == .active else {
+            throw GRPCStatus(.failedPrecondition, "an existing cluster is never created again")
+        }
+    }
+
+    private func setAside() throws(GRPCStatus) -> String {
+        let path = host.folders.ledger(order.cluster)
+        // The copy is deleted first, because otherwise it would be used to restore the ledger.
+        unsafe unlink(host.folders.ledgerCopy(order.cluster))
+        let aside = HostKeeper.freePath(host.now) { "\(path).void-\($0)" }
+        try host.check(unsafe rename(path, aside), "rename", path)
+        Folder.sync(of: path)
+        return "set aside as \(aside)"
+    }
+
+    /// The incarnation was replaced while the host was away, so its server must not be started again with its data.
+    private func runsInVain(_ ledger: Ledger) throws(GRPCStatus) -> Bool {
+        guard ledger.state == .active, !ledger.members.contains(where: { $0.name == host.host.name }) else { return false }
+        let unit = try host.perform { () throws(BackendError) in try host.backend.state(order.cluster) }
+        return unit.isEnabled || unit.active == "active" || unit.active == "activating"
+    }
+}

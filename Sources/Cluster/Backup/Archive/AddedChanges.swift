@@ -1,0 +1,81 @@
+// Reads the changes made after a full backup, up to the wanted revision or moment. Each revision is used once, although segments
+// may overlap. The result has the form in which a member would have stored it.
+
+import BackupModel
+import MVCC
+import Primitives
+import Protobuf
+
+final class AddedChanges {
+    private let wish: RestoreChain.Wish
+    let pairs: SpooledPairs
+    /// The lifetimes that leases were granted, in seconds.
+    private(set) var leases: [Int64: Int64] = [:]
+    private(set) var count: Int64 = 0
+    private(set) var revision: Int64
+    /// By when the last of these changes existed.
+    private(set) var moment: Moment?
+    private var sub: Int64 = 0
+    /// The revision that is being read from the current segment.
+    private var taking: Int64 = 0
+    /// The changes that follow are newer than the wanted point.
+    private(set) var isComplete = false
+
+    /// Takes the changes after `revision`.
+    init(after revision: Int64, _ wish: RestoreChain.Wish, near path: String) throws(ArchiveError) {
+        self.revision = revision
+        self.wish = wish
+        pairs = try SpooledPairs(near: path)
+    }
+
+    /// Must be called before the first record of each segment.
+    func beginSegment() { taking = 0 }
+
+    func take(_ record: SegmentReader.Record) throws(ArchiveError) {
+        switch record {
+        case .lease(let lease): leases[lease.id] = lease.grantedSeconds
+        case .change(let change, let told):
+            if isComplete || isBeyond(change, told) {
+                isComplete = true
+                return
+            }
+            if change.revision != taking {
+                // An earlier segment contained this revision already.
+                guard change.revision > revision else { return }
+                (taking, revision, sub) = (change.revision, change.revision, 0)
+            }
+            noteLease(change)
+            let key = RevisionKey.encode(Revision(main: change.revision, sub: sub), isTombstone: change.kind == .delete)
+            try pairs.append(key, change.kind == .delete ? Self.tombstone(change.pair) : change.pair)
+            sub += 1
+            count += 1
+            moment = told
+        }
+    }
+
+    /// Gives a short lifetime to leases that ended while the changes were being recorded. Their keys would otherwise stay for ever.
+    private func noteLease(_ change: ChangeRecord) {
+        // Decoding cannot fail, because it worked when the segment was read.
+        guard change.kind == .put, let lease = (try? KeyValue(decoding: change.pair))?.lease, lease != 0, leases[lease] == nil else {
+            return
+        }
+        leases[lease] = Self.unknownLifeSeconds
+    }
+
+    private static let unknownLifeSeconds: Int64 = 60
+
+    private func isBeyond(_ change: ChangeRecord, _ told: Moment) -> Bool {
+        switch wish {
+        case .revision(let wanted): change.revision > wanted
+        case .moment(let wanted): told > wanted
+        case .newest, .backup: false
+        }
+    }
+
+    /// A deletion is stored with only its key.
+    private static func tombstone(_ pair: [UInt8]) -> [UInt8] {
+        // Decoding cannot fail, because it worked when the segment was read.
+        let key = (try? KeyValue(decoding: pair))?.key ?? []
+        return KeyValue(key: key).encoded()
+    }
+}

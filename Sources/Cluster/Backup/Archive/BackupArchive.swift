@@ -1,0 +1,194 @@
+// The backups in a target: lists them, and turns one back into a snapshot file. `covey backup ls`, trial restores and real restores
+// use it:
+//
+//     let archive = BackupArchive(try Targets.open(settings))
+//     let contents = try archive.contents(of: "main")
+//     let chain = try contents.chain(.moment(moment))                          // or .newest, .revision(n), .backup(name)
+//     let restored = try archive.restore(chain, with: identities, to: path)    // an etcd snapshot file, digest and all
+//
+// All functions block, and use constant memory.
+
+import BackupModel
+import BackupTargets
+import Crypto
+import Formats
+import Glibc
+import Linux
+import Primitives
+
+package final class BackupArchive {
+    package struct Contents: Sendable {
+        package var manifests: [BackupManifest] = []
+        package var segments: [ChangesName] = []
+        package var known: [BackupHistory: ChangesKnown] = [:]
+        /// Backups without a manifest, which are being taken now or were interrupted.
+        package var incomplete: [BackupName] = []
+        /// Manifests that cannot be used, with the reason.
+        package var unreadable: [BackupManifest.Unreadable] = []
+
+        /// The history of the newest backup. The id changes when a cluster is restored or recreated.
+        package var newestHistory: BackupHistory? { manifests.max { $0.name.taken < $1.name.taken }?.name.history }
+
+        /// The chain of one history; nil means the newest one.
+        package func chain(
+            _ wish: RestoreChain.Wish, in history: BackupHistory? = nil, acceptsUnverified: Bool = false
+        ) throws(ArchiveError) -> RestoreChain {
+            let named: BackupHistory? = if case .backup(let name) = wish { name.history } else { nil }
+            guard let history = named ?? history ?? newestHistory else { throw .chain(.noBackup) }
+            do throws(RestoreChain.Refusal) {
+                return try RestoreChain(
+                    wish, manifests: manifests.filter { $0.name.history == history }, segments: segments.filter { $0.history == history },
+                    known: known[history], acceptsUnverified: acceptsUnverified)
+            } catch { throw .chain(error) }
+        }
+
+        /// Finds a backup by what people type: `latest`, a revision, or the beginning of a name.
+        package func find(_ text: String) throws(ArchiveError) -> BackupManifest {
+            let ascending = manifests.sorted { $0.name.taken < $1.name.taken }
+            if text == "latest" {
+                guard let last = ascending.last(where: \.state.isVerified) ?? ascending.last else { throw .chain(.noBackup) }
+                // Within one history the revision tells which backup is newer, whatever the clocks of the hosts said.
+                return manifests.filter { $0.name.history == last.name.history && $0.state.isVerified == last.state.isVerified }
+                    .max { $0.name < $1.name } ?? last
+            }
+            let found = ascending.filter { $0.name.short.hasPrefix(text) || $0.name.description == text || "\($0.name.revision)" == text }
+            guard let last = found.last else { throw .unknown("there is no backup \(text); see: covey backup ls") }
+            guard found.count == 1 || found.allSatisfy({ $0.name.revision == last.name.revision }) else {
+                throw .unknown("\(text) could be " + found.map(\.name.short).joined(separator: ", ") + "; give more of the name")
+            }
+            return last
+        }
+    }
+
+    /// The result of `restore`.
+    package struct Restored: Sendable {
+        package var path: String
+        package var revision: Int64
+        /// By when the last change existed, or when the backup was taken if there are no changes.
+        package var moment: Moment
+        /// How many changes were added to the full backup.
+        package var changes: Int64
+        package var file: BackupManifest.Stored
+    }
+
+    package let target: any BackupTarget
+
+    package init(_ target: any BackupTarget) { self.target = target }
+
+    /// `cluster`: nil for the backups of all clusters.
+    package func contents(of cluster: String? = nil) throws(ArchiveError) -> Contents {
+        var contents = Contents()
+        var backups: Set<BackupName> = []
+        do throws(TargetError) {
+            for object in try target.list(cluster.map { $0 + "/" } ?? "") {
+                switch StoredName(object.name) {
+                case .manifest(let name):
+                    let bytes = try target.readAll(object.name, bytesMax: BackupManifest.bytesMax)
+                    do throws(BackupManifest.Unreadable) { contents.manifests.append(try BackupManifest(bytes, of: name)) } catch {
+                        contents.unreadable.append(error)
+                    }
+                case .snapshot(let name, _): backups.insert(name)
+                case .changes(let name): contents.segments.append(name)
+                case .changesKnown(let history):
+                    contents.known[history] = ChangesKnown(try target.readAll(object.name, bytesMax: 4096))
+                case .operatorBundle, nil: break
+                }
+            }
+        } catch { throw .target(error) }
+        contents.incomplete = backups.subtracting(contents.manifests.map(\.name)).sorted()
+        return contents
+    }
+
+    package typealias Progress = (_ done: Int64, _ all: Int64) throws(ArchiveError) -> Void
+
+    /// Writes a snapshot file to `path`. When changes are added, a second file of the same size exists for a while. `progress` may end it
+    /// early by an error.
+    package func restore(
+        _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _, _ in }
+    ) throws(ArchiveError) -> Restored {
+        let manifest = chain.base
+        if chain.segments.isEmpty {
+            let file = try fetch(manifest, with: identities, to: path, progress)
+            return Restored(path: path, revision: manifest.facts.revision, moment: manifest.name.taken, changes: 0, file: file)
+        }
+        let basePath = path + ".base"
+        defer { _ = unsafe unlink(basePath) }
+        _ = try fetch(manifest, with: identities, to: basePath, progress)
+        let changes = try AddedChanges(after: manifest.facts.revision, chain.wish, near: path)
+        for segment in chain.segments where !changes.isComplete { try add(segment, with: identities, changes) }
+        if case .revision(let wanted) = chain.wish, changes.revision != wanted {
+            throw .chain(.missing(after: changes.revision, chain.wish))
+        }
+        let file = try ComposedSnapshot.write(try DatabaseFile(basePath), changes, to: path)
+        return Restored(
+            path: path, revision: changes.revision, moment: changes.moment ?? manifest.name.taken, changes: changes.count, file: file)
+    }
+
+    /// Fetches a full backup and compares it with its manifest.
+    private func fetch(
+        _ manifest: BackupManifest, with identities: [AgeIdentity], to path: String, _ progress: Progress
+    ) throws(ArchiveError) -> BackupManifest.Stored {
+        if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
+        let reader = PackedReader(target, manifest.snapshotName, with: identities)
+        let file = try DigestedFile(path)
+        var done: Int64 = 0
+        while let piece = try reader.next() {
+            try file.append(piece)
+            done += Int64(piece.count)
+            try progress(done, manifest.snapshot.bytes)
+        }
+        try compare(reader.stored, manifest.stored, manifest.snapshotName)
+        let found = try file.finish()
+        try compare(found, manifest.snapshot, path)
+        return found
+    }
+
+    private func compare(_ found: BackupManifest.Stored?, _ wanted: BackupManifest.Stored, _ name: String) throws(ArchiveError) {
+        guard let found, found.bytes == wanted.bytes else {
+            throw .differs(name: name, what: "it has \(found?.bytes ?? 0) bytes instead of \(wanted.bytes)")
+        }
+        guard found.sha256 == wanted.sha256 else { throw .differs(name: name, what: "its SHA-256 is different") }
+    }
+
+    private func add(_ segment: ChangesName, with identities: [AgeIdentity], _ changes: AddedChanges) throws(ArchiveError) {
+        if segment.isSealed && identities.isEmpty { throw .needsKey(name: "\(segment)", recipients: ["the cluster's recipients"]) }
+        let packed = PackedReader(target, "\(segment)", with: identities)
+        var reader = SegmentReader(segment)
+        changes.beginSegment()
+        while let piece = try packed.next() {
+            reader.feed(piece.rawSpan)
+            while let record = try Self.next(&reader, segment) { try changes.take(record) }
+        }
+        do throws(SegmentDamage) { try reader.finish() } catch { throw .segment(name: "\(segment)", error) }
+    }
+
+    private static func next(_ reader: inout SegmentReader, _ segment: ChangesName) throws(ArchiveError) -> SegmentReader.Record? {
+        do throws(SegmentDamage) { return try reader.next() } catch { throw .segment(name: "\(segment)", error) }
+    }
+
+    private static func opened(_ sealed: [UInt8], _ identities: [AgeIdentity]) throws(SealError) -> [BundledFile]? {
+        let unsealer = Unsealer(identities)
+        var bytes: [UInt8] = []
+        try unsealer.open(sealed.rawSpan, into: &bytes)
+        try unsealer.finish(into: &bytes)
+        return BundledFile.read(bytes)
+    }
+
+    /// The files besides the data that a new operator needs; empty when the backup has none.
+    package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [BundledFile] {
+        guard let stored = manifest.operatorBundle else { return [] }
+        if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
+        let reader = PackedReader(target, manifest.operatorName, with: identities)
+        var bytes: [UInt8] = []
+        while let piece = try reader.next() {
+            bytes += piece
+            guard bytes.count <= BundledFile.bytesMax else { throw .differs(name: manifest.operatorName, what: "it is far too long") }
+        }
+        try compare(reader.stored, stored, manifest.operatorName)
+        guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
+        guard let sealed = files.first(where: { $0.name == BundledFile.sealedAuthorities }) else { return files }
+        // The key that verifies a backup opens everything except the authorities.
+        guard let authorities = try? Self.opened(sealed.bytes, identities) else { return files }
+        return files.filter { $0.name != sealed.name } + authorities
+    }
+}

@@ -1,0 +1,372 @@
+// Takes a cluster's backups, on the host whose turn it is. Changes go to every target as they happen and full backups when they are
+// due, and each is verified before it counts. This runs in a process of its own beside the agent, so that slow or large work
+// disturbs nobody.
+//
+//     due -> snapshot of the own member -> what do the voters say? -> sealed, sent, read back (each target) -> a member started on it
+//         -> verified -> what may go is removed
+
+import BackupModel
+import CoveyClient
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Primitives
+import Protobuf
+import WAL
+
+package final class BackupWork: Sendable {
+    /// A file with this name in the folder asks for a backup now. It is deleted when the backup begins.
+    package static let wishName = "now"
+    /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
+    package static let holdName = "hold"
+    package static let reportName = "report.json"
+    /// The prefix of the names of copies of the store.
+    private static let copies = "snapshot-"
+
+    private let settings: Settings
+    private let client: Client
+    private let recipients: [Recipient]
+    private let places: [Place]
+    private let history: BackupHistory
+    private let tell: @Sendable (String) -> Void
+    private let book: ReportBook
+    private let sight: MemberSight
+    /// The revision of users and roles, which no watch reports. 0 means unknown.
+    private let authRevision = Mutex<Int64>(0)
+
+    /// A target, and what is known about it.
+    private final class Place: Sendable {
+        let thread: TargetThread
+        /// Changes have a thread of their own, so that they need not wait for a full backup.
+        let changes: TargetThread
+        let recorder: Mutex<ChangeRecorder?> = Mutex(nil)
+        /// When it last failed. It is tried again after a while.
+        let failedAt: Mutex<Int64> = Mutex(0)
+        let lastAuthRevision: Mutex<Int64?> = Mutex(nil)
+        /// The target is being examined, or a backup is on its way there.
+        let isBusy = Mutex(false)
+        var isFree: Bool { !isBusy.withLock { $0 } }
+        var name: String { thread.settings.name }
+
+        init(_ settings: TargetSettings) { (thread, changes) = (TargetThread(settings), TargetThread(settings)) }
+    }
+
+    /// A target that failed is tried again after this long, or when the next backup is due.
+    private static let retrySeconds: Int64 = 300
+
+    /// `tell`: writes a line to the journal.
+    package static func start(_ settings: Settings, tell: @escaping @Sendable (String) -> Void) async throws(ArchiveError) -> BackupWork {
+        var configuration = ClientConfiguration(endpoints: settings.endpoints)
+        (configuration.tls, configuration.credentials) = (settings.tls, settings.login)
+        configuration.timeout = .seconds(30)
+        do throws(ClientError) {
+            let client = try Client(configuration)
+            let members = try await client.cluster.memberList(MemberListRequest(linearizable: true))
+            return BackupWork(settings, client, BackupHistory(cluster: settings.cluster, id: members.header?.clusterId ?? 0), tell)
+        } catch { throw .cluster("\(error)") }
+    }
+
+    private init(_ settings: Settings, _ client: Client, _ history: BackupHistory, _ tell: @escaping @Sendable (String) -> Void) {
+        self.settings = settings
+        self.client = client
+        self.history = history
+        self.tell = tell
+        sight = MemberSight(client, host: settings.host, history)
+        recipients = settings.order.recipients.compactMap { Recipient($0) }
+        places = settings.order.targets.map { Place($0) }
+        book = ReportBook(settings)
+    }
+
+    private static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+
+    /// Deletes the files that a killed process may have left.
+    package static func cleanUp(_ folder: String) {
+        // A folder that cannot be read is reported by the code that wants to write there.
+        for name in (try? Disk.names(in: folder)) ?? [] where name.hasPrefix(copies) { LocalFile.remove(folder + "/" + name) }
+        TrialRestore(program: "", folder: folder + "/trial").removeFolder()
+    }
+
+    // MARK: The loop
+
+    /// Runs until the task is cancelled or the cluster is replaced by another one. Nothing here waits for a target, so one that
+    /// hangs holds up neither this host nor the other targets.
+    package func run() async {
+        await withDiscardingTaskGroup { group in
+            group.addTask { await self.report() }
+            group.addTask { await self.keepTime() }
+            while !Task.isCancelled && !sight.current.isReplaced {
+                await sight.look()
+                book.isTaking(sight.isOurTurn)
+                // Other hosts may have sent backups, so every host looks at the targets itself.
+                with(places.filter(\.isFree), &group) { await $0.look($1) }
+                if sight.isOurTurn {
+                    tell("this host takes the backups of \(settings.cluster)")
+                    await work(&group)
+                } else {
+                    book.phase(sight.current.taker.map { "standing by: \($0) takes them" } ?? "standing by: no member answers")
+                    for _ in 0..<Self.standbyTurns where !Task.isCancelled && !sight.isOurTurn && !sight.current.isReplaced {
+                        try? await Task.sleep(nanoseconds: Self.lookNanoseconds)
+                        await sight.look()
+                    }
+                }
+            }
+            group.cancelAll()
+        }
+        client.close()
+    }
+
+    private static let lookNanoseconds: UInt64 = 10_000_000_000
+    /// The number of turns between two looks at the targets while another host takes the backups.
+    private static let standbyTurns = 30
+
+    /// Runs `act` for each target in parallel. A target is free again when it is done.
+    private func with(
+        _ places: [Place], _ group: inout DiscardingTaskGroup, _ act: @escaping @Sendable (BackupWork, Place) async -> Void
+    ) {
+        for place in places {
+            place.isBusy.withLock { $0 = true }
+            group.addTask {
+                await act(self, place)
+                place.isBusy.withLock { $0 = false }
+            }
+        }
+    }
+
+    /// Takes backups as long as it is this host's turn.
+    private func work(_ group: inout DiscardingTaskGroup) async {
+        book.phase("idle")
+        let recorders = places.map { place in Task { await record(place) } }
+        defer {
+            for recorder in recorders { recorder.cancel() }
+            for place in places { place.recorder.withLock { $0 = nil } }
+        }
+        var turn = 0
+        while !Task.isCancelled && sight.isOurTurn {
+            if turn % 60 == 0 { await lookAtUsers() }
+            let free = places.filter(\.isFree)
+            if !free.isEmpty && !LocalFile.exists(settings.folder + "/" + Self.holdName) {
+                let due = takeWish() ? free : free.filter(isDue)
+                if !due.isEmpty { await backUp(due, &group) }
+            }
+            if turn % 10 == 9 { await sight.look() }
+            turn += 1
+            // A cancelled pause ends the loop.
+            try? await Task.sleep(nanoseconds: 1_000_000_000)
+        }
+    }
+
+    /// Notes every second which revision the cluster has reached, so that changes that are sent late still get their real time.
+    private func keepTime() async {
+        while !Task.isCancelled {
+            if sight.isOurTurn && settings.order.changesSeconds > 0 { await sight.glance() }
+            try? await Task.sleep(nanoseconds: 1_000_000_000)
+        }
+    }
+
+    /// Finds out what the target already has.
+    private func look(_ place: Place) async {
+        let history = history
+        // Until the revision is known, nobody can continue from there.
+        book.note(place.name) { $0.changesRevision = 0 }
+        do throws(ArchiveError) {
+            let contents = try await place.thread.run { target throws(ArchiveError) in
+                try BackupArchive(target).contents(of: history.cluster)
+            }
+            let own = contents.manifests.filter { $0.name.history == history && !$0.state.isSuspect }.sorted { $0.name < $1.name }
+            place.lastAuthRevision.withLock { $0 = own.last?.facts.authRevision }
+            book.note(place.name) { target in
+                target.taken = own.last?.name
+                target.verified = own.last { $0.state.isVerified }?.name
+                target.storedBytes = contents.manifests.reduce(0) { $0 + $1.stored.bytes }
+                // Nothing there can be continued, so the next full backup starts anew.
+                let chain = try? contents.chain(.newest, in: history, acceptsUnverified: true)
+                target.changesRevision = chain?.revision ?? 0
+                let known = contents.known[history].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
+                target.changesMoment = [target.changesMoment, known, chain?.segments.last?.complete].compactMap { $0 }.max()
+                target.trouble = nil
+            }
+        } catch { failed(place, error) }
+    }
+
+    private func record(_ place: Place) async {
+        guard settings.order.changesSeconds > 0 else { return }
+        // Before the first full backup there is nothing to continue from.
+        while book.known(place.name).changesRevision == 0 {
+            if Task.isCancelled { return }
+            // A cancelled pause ends the loop.
+            try? await Task.sleep(nanoseconds: 500_000_000)
+        }
+        let order = ChangeRecorder.Order(
+            history, host: settings.host, programVersion: settings.programVersion, recipients: recipients,
+            everySeconds: settings.order.changesSeconds, sight.clock, endpoint: sight.current.own)
+        let known = book.known(place.name)
+        let recorder = ChangeRecorder(client, place.changes, order, after: known.changesRevision, moment: known.changesMoment)
+        place.recorder.withLock { $0 = recorder }
+        await recorder.run()
+    }
+
+    private func isDue(_ place: Place) -> Bool {
+        let now = Self.now.seconds
+        let failedAt = place.failedAt.withLock { $0 }
+        let last = settings.order.schedule.last(until: now)
+        if failedAt > 0 && now < failedAt + Self.retrySeconds && (last ?? 0) <= failedAt { return false }
+        guard let taken = book.known(place.name).taken, !BackupHealth.isOfWrongClock(taken.taken, now: Self.now) else { return true }
+        if place.recorder.withLock({ $0?.progress.hole }) != nil { return true }
+        let (users, saved) = (authRevision.withLock { $0 }, place.lastAuthRevision.withLock { $0 })
+        if let saved, users > saved { return true }
+        return last.map { $0 > taken.taken.seconds } ?? false
+    }
+
+    /// Only full backups contain users and roles, so a change of these needs a new full backup.
+    private func lookAtUsers() async {
+        guard let answer = try? await client.auth.status(AuthStatusRequest()) else { return }
+        authRevision.withLock { $0 = Int64(clamping: answer.authRevision) }
+    }
+
+    private func takeWish() -> Bool { LocalFile.remove(settings.folder + "/" + Self.wishName) }
+
+    // MARK: A full backup
+
+    /// A copy of the store that is deleted when nobody needs it any more.
+    private final class LocalCopy: Sendable {
+        let path: String
+        init(_ folder: String) { path = "\(folder)/\(BackupWork.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
+        deinit { LocalFile.remove(path) }
+    }
+
+    /// Returns after a member was started on the copy. The targets receive it later, each at its own pace.
+    private func backUp(_ due: [Place], _ group: inout DiscardingTaskGroup) async {
+        let copy = LocalCopy(settings.folder)
+        let staged: StagedSnapshot
+        let witnesses: Witnesses
+        do throws(ArchiveError) { (staged, witnesses) = try await stage(copy.path) } catch {
+            for place in due { failed(place, error) }
+            return tellPhase()
+        }
+        let verdict = Task { await judge(staged, witnesses) }
+        with(due, &group) { work, place in
+            do throws(ArchiveError) {
+                let manifest = try await work.send(staged, witnesses, place)
+                await work.settle(place, manifest, await verdict.value)
+            } catch { work.failed(place, error) }
+            work.tellPhase(done: place)
+            withExtendedLifetime(copy) {}
+        }
+        tellPhase()
+        _ = await verdict.value
+    }
+
+    private func tellPhase(done: Place? = nil) {
+        let busy = places.filter { !$0.isFree && $0 !== done }.map(\.name)
+        book.phase(busy.isEmpty ? "idle" : "sending it to \(busy.joined(separator: ", ")), and starting a member on it")
+    }
+
+    private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, Witnesses) {
+        book.phase("copying the store of \(settings.host)")
+        let (own, voters) = try await sight.source()
+        for isLast in [false, true] {
+            var staged = try await StagedSnapshot.take(
+                client, own, to: path, rateBytesMax: settings.order.rateBytesMax, leavesFree: settings.bytesFree)
+            do throws(Witnesses.Disagreement) {
+                let witnesses = try await Witnesses.ask(client, voters, revision: staged.facts.revision)
+                (staged.facts.hashKV, staged.facts.keys) = (witnesses.hash, witnesses.keys)
+                // The hash depends on this revision.
+                staged.facts.compactRevision = witnesses.compactRevision
+                return (staged, witnesses)
+            } catch {
+                // The revision was compacted during the copy. The next copy has the present data.
+                guard error == .tooLate, !isLast else { throw .cluster("\(error)") }
+            }
+        }
+        throw .cluster("the cluster compacts faster than its store can be copied")
+    }
+
+    private func send(
+        _ staged: StagedSnapshot, _ witnesses: Witnesses, _ place: Place
+    ) async throws(ArchiveError) -> BackupManifest {
+        let backup = FullBackup(to: recipients, rateBytesMax: settings.order.rateBytesMax)
+        let (history, settings) = (history, settings)
+        let source = sight.current.own
+        let version = (try? await client.maintenance.status(StatusRequest(), CallOptions(endpoint: source)))?.version ?? ""
+        let manifest = try await place.thread.run { target throws(ArchiveError) in
+            let manifest = try backup.take(staged, in: history, into: target, host: settings.host, operatorFiles: settings.operatorFiles())
+            {
+                $0.witnesses = witnesses.endpoints
+                ($0.serverVersion, $0.programVersion) = (version, settings.programVersion)
+                ($0.inventoryDigest, $0.inventoryGeneration) = (settings.inventoryDigest, settings.inventoryGeneration)
+            }
+            do throws(ArchiveError) { try backup.readBack(manifest, from: target) } catch {
+                // The backup stays, marked as suspect.
+                var suspect = manifest
+                suspect.state = .suspect("\(error)")
+                try? FullBackup.write(suspect, target)
+                throw error
+            }
+            return manifest
+        }
+        place.lastAuthRevision.withLock { $0 = manifest.facts.authRevision }
+        book.note(place.name) { target in
+            (target.taken, target.storedBytes) = (manifest.name, target.storedBytes + manifest.stored.bytes)
+            target.changesRevision = max(target.changesRevision, manifest.facts.revision)
+        }
+        place.recorder.withLock { $0 }?.skip(to: manifest.facts.revision)
+        return manifest
+    }
+
+    /// Starts a member on the copy. Nil when it gives the same answers as the cluster's members.
+    private func judge(_ staged: StagedSnapshot, _ witnesses: Witnesses) async -> String? {
+        let trial = TrialRestore(program: settings.program, folder: settings.folder + "/trial")
+        do throws(TrialRestore.Failure) {
+            let outcome = try await trial.run(
+                staged.path, revision: witnesses.revision, compactRevision: witnesses.compactRevision, usesAuth: staged.facts.usesAuth)
+            return witnesses.difference(outcome)
+        } catch { return "\(error)" }
+    }
+
+    private func settle(_ place: Place, _ manifest: BackupManifest, _ problem: String?) async {
+        var manifest = manifest
+        manifest.state = problem.map { .suspect($0) } ?? .verified(Self.now)
+        let (settled, history, retention, now) = (manifest, history, settings.order.retention, Self.now)
+        do throws(ArchiveError) {
+            let pruned = try await place.thread.run { target throws(ArchiveError) in
+                try FullBackup.write(settled, target)
+                return problem == nil ? try Pruning.run(target, history, retention, now: now) : Pruning.Result()
+            }
+            if let problem { throw .differs(name: manifest.name.short, what: problem) }
+            place.failedAt.withLock { $0 = 0 }
+            book.note(place.name) { target in (target.verified, target.trouble) = (manifest.name, nil) }
+            tell(
+                "backup \(manifest.name.short) of \(settings.cluster) is in \(place.name), verified: revision \(manifest.facts.revision), "
+                    + "\(manifest.facts.keys) keys, \(manifest.stored.bytes) bytes"
+                    + (pruned.backups.isEmpty ? "" : "; \(pruned.backups.count) old ones removed"))
+        } catch { failed(place, error) }
+    }
+
+    private func failed(_ place: Place, _ error: ArchiveError) {
+        let text = "\(error)"
+        place.failedAt.withLock { $0 = Self.now.seconds }
+        book.note(place.name) { ($0.trouble, $0.failures) = (text, $0.failures + 1) }
+        tell("no backup of \(settings.cluster) in \(place.name): \(text)")
+    }
+
+    /// Writes the report regularly, whatever else takes long.
+    private func report() async {
+        while !Task.isCancelled {
+            writeReport()
+            try? await Task.sleep(nanoseconds: 5_000_000_000)
+        }
+    }
+
+    private func writeReport() {
+        for place in places {
+            guard let progress = place.recorder.withLock({ $0?.progress }) else { continue }
+            book.note(place.name) { target in
+                target.changesRevision = max(target.changesRevision, progress.revision)
+                target.changesMoment = progress.moment ?? target.changesMoment
+                target.changesTrouble = progress.trouble
+            }
+        }
+        book.write()
+    }
+}

@@ -1,0 +1,329 @@
+// Keeps one target up to date between full backups, with a new file of changes every few seconds. Members of Covey return what they
+// have stored, a mebibyte at a time, which their own thread hardly notices. From other members the changes come through a watch on
+// all keys.
+//
+// The cluster's own history is the queue: after a failure the watch starts again where the target stands. Only if that part has
+// been compacted is there a gap, which a full backup has to close.
+
+import BackupModel
+import BackupTargets
+import CoveyClient
+import Crypto
+import Linux
+import Primitives
+import Protobuf
+
+package final class ChangeRecorder: Sendable {
+    package struct Order: Sendable {
+        package var history: BackupHistory
+        package var host: String
+        package var programVersion: String
+        package var recipients: [Recipient]
+        package var everySeconds: Int64
+        package var clock: ClusterClock
+        /// The only member to ask; nil for any.
+        package var endpoint: String?
+
+        package init(
+            _ history: BackupHistory, host: String, programVersion: String, recipients: [Recipient], everySeconds: Int64,
+            _ clock: ClusterClock, endpoint: String?
+        ) {
+            self.endpoint = endpoint
+            self.history = history
+            self.host = host
+            self.programVersion = programVersion
+            self.recipients = recipients
+            self.everySeconds = everySeconds
+            self.clock = clock
+        }
+    }
+
+    /// What the target has received.
+    package struct Progress: Equatable, Sendable {
+        /// The target has every change up to this revision.
+        package var revision: Int64
+        /// At this time there were no later changes.
+        package var moment: Moment?
+        /// Revisions that were compacted before they were read. A full backup is needed after them.
+        package var hole: ClosedRange<Int64>?
+        /// Why changes are not being sent; nil when they are.
+        package var trouble: String?
+    }
+
+    private struct State: Sendable {
+        /// The number of the current reader. The results of earlier readers are ignored.
+        var reader = 0
+        /// Everything up to this time was read. Nil when changes arrive as they happen, or when this is not known yet.
+        var readUntil: Moment?
+        var segment: SegmentWriter
+        /// The collected changes are being sent.
+        var isSending = false
+        /// Leases of the changed keys whose lifetimes are not known yet.
+        var leases: Set<Int64> = []
+        /// When the first change of the segment arrived.
+        var begun: UInt64 = 0
+        /// Why the reader has ended.
+        var failure: ArchiveError?
+        var progress: Progress
+    }
+
+    private let client: Client
+    private let target: TargetThread
+    private let order: Order
+    private let state: Mutex<State>
+
+    /// When this much waits in memory, the watch is paused.
+    private static let waitingBytesMax = 32 << 20
+    /// How often the recorder notes for a quiet cluster that nothing has changed.
+    private static let quietNanoseconds: UInt64 = 60_000_000_000
+
+    /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
+    package init(_ client: Client, _ target: TargetThread, _ order: Order, after revision: Int64, moment: Moment?) {
+        self.client = client
+        self.target = target
+        self.order = order
+        state = Mutex(State(segment: Self.segment(order), progress: Progress(revision: revision, moment: moment)))
+    }
+
+    package var progress: Progress { state.withLock { $0.progress } }
+
+    /// Called after a full backup, which contains everything up to this revision.
+    package func skip(to revision: Int64) {
+        state.withLock { state in
+            if let hole = state.progress.hole, hole.upperBound <= revision { state.progress.hole = nil }
+        }
+    }
+
+    private static func segment(_ order: Order) -> SegmentWriter {
+        SegmentWriter(order.history, host: order.host, programVersion: order.programVersion)
+    }
+
+    /// Runs until the task is cancelled.
+    package func run() async {
+        while !Task.isCancelled {
+            do throws(ArchiveError) {
+                try await follow()
+            } catch {
+                if Task.isCancelled { return }
+                state.withLock { $0.progress.trouble = "\(error)" }
+                try? await Task.sleep(nanoseconds: 5_000_000_000)
+            }
+        }
+    }
+
+    /// Continues from the last revision in the target until something fails.
+    private func follow() async throws(ArchiveError) {
+        let (next, number) = state.withLock { state in
+            (state.segment, state.isSending, state.leases, state.failure) = (Self.segment(order), false, [], nil)
+            state.readUntil = nil
+            state.reader += 1
+            return (state.progress.revision + 1, state.reader)
+        }
+        let reader = Task { await read(from: next, number) }
+        defer { reader.cancel() }
+        // Zero makes the first report immediate, because readers want to know the target's state even when nobody writes.
+        var lastWord: UInt64 = 0
+        while !Task.isCancelled {
+            // A cancelled pause ends the loop.
+            try? await Task.sleep(nanoseconds: 200_000_000)
+            if let failure = state.withLock({ $0.failure }) { throw failure }
+            if isDue {
+                try await send()
+                lastWord = Clock.monotonic()
+            } else if Clock.monotonic() - lastWord > Self.quietNanoseconds {
+                try await noteQuiet()
+                lastWord = Clock.monotonic()
+            }
+        }
+    }
+
+    // MARK: From the cluster
+
+    private func read(from first: Int64, _ number: Int) async {
+        let failure: ArchiveError
+        do throws(ArchiveError) {
+            try await readStored(from: first, number)
+            try await watch(from: first, number)
+            failure = .cluster("cannot follow changes: the watch has ended")
+        } catch { failure = error }
+        state.withLock { if $0.reader == number { $0.failure = failure } }
+    }
+
+    /// The pause after an answer without changes. Changes that are compacted in the meantime are lost, and times are only as exact
+    /// as this pause.
+    private static let pauseNanoseconds: UInt64 = 100_000_000
+
+    /// Returns when the member is not one of ours, and has to be watched instead.
+    private func readStored(from first: Int64, _ number: Int) async throws(ArchiveError) {
+        var next = first
+        // Once this revision was read, everything up to this time was read as well.
+        var wanted: (revision: Int64, moment: Moment)?
+        while !Task.isCancelled {
+            let asked = ClusterClock.now
+            let answer: CoveyPB.ChangesResponse
+            do throws(ClientError) {
+                answer = try await client.changes.read(.init(firstRevision: next), CallOptions(endpoint: order.endpoint))
+            } catch {
+                if error.code == .unimplemented { return }
+                throw .cluster("cannot follow changes: \(error)")
+            }
+            // Changes are stored a while after they happened.
+            order.clock.note(answer.currentRevision)
+            if answer.compactRevision > next {
+                await skip(next...answer.compactRevision - 1, number)
+                next = answer.compactRevision
+                continue
+            }
+            try take(answer.records, number)
+            next = max(next, answer.lastRevision + 1)
+            if wanted == nil { wanted = (answer.currentRevision, asked) }
+            if let told = wanted, told.revision < next {
+                state.withLock { if $0.reader == number { $0.readUntil = told.moment } }
+                wanted = nil
+            }
+            await waitForRoom(number)
+            // A cancelled pause ends the loop.
+            if !answer.more { try? await Task.sleep(nanoseconds: Self.pauseNanoseconds) }
+        }
+    }
+
+    private func take(_ records: [UInt8], _ number: Int) throws(ArchiveError) {
+        if records.isEmpty { return }
+        do throws(SegmentDamage) {
+            try state.withLock { state throws(SegmentDamage) in
+                guard state.reader == number else { return }
+                if state.segment.isEmpty { state.begun = Clock.monotonic() }
+                try state.segment.add(records: records, leases: &state.leases) { order.clock.moment(of: $0) }
+            }
+        } catch { throw .cluster("cannot follow changes: \(error.what)") }
+    }
+
+    /// Waits while too much is queued. The member keeps the remaining changes until then.
+    private func waitForRoom(_ number: Int) async {
+        while state.withLock({ $0.reader == number && $0.segment.bytes.count > Self.waitingBytesMax }), !Task.isCancelled {
+            try? await Task.sleep(nanoseconds: 20_000_000)
+        }
+    }
+
+    private func watch(from first: Int64, _ number: Int) async throws(ArchiveError) {
+        if Task.isCancelled { return }
+        do throws(ClientError) {
+            let watch = try await client.watch(.all, from: first)
+            defer { watch.cancel() }
+            while let event = try await watch.next() {
+                switch event {
+                case .progress: break
+                case .gap(let revisions): await skip(revisions, number)
+                case .changes(let changes):
+                    take(changes, number)
+                    await waitForRoom(number)
+                }
+            }
+        } catch { throw .cluster("cannot follow changes: \(error)") }
+    }
+
+    /// These revisions can no longer be read. A segment must not have a gap, so what was collected before goes to the target first.
+    private func skip(_ revisions: ClosedRange<Int64>, _ number: Int) async {
+        while state.withLock({ $0.reader == number && (!$0.segment.isEmpty || $0.isSending) }), !Task.isCancelled {
+            try? await Task.sleep(nanoseconds: 50_000_000)
+        }
+        state.withLock { state in
+            guard state.reader == number, state.segment.isEmpty, !state.isSending else { return }
+            state.progress.hole = (state.progress.hole?.lowerBound ?? revisions.lowerBound)...revisions.upperBound
+            state.progress.revision = max(state.progress.revision, revisions.upperBound)
+        }
+    }
+
+    private func take(_ changes: [Change], _ number: Int) {
+        var (records, leases) = ([ChangeRecord](), Set<Int64>())
+        for change in changes {
+            let pair = change.pair
+            let wire =
+                change.kind == .delete
+                ? KeyValue(key: pair.key.bytes, modRevision: pair.modRevision)
+                : KeyValue(
+                    key: pair.key.bytes, createRevision: pair.createRevision, modRevision: pair.modRevision, version: pair.version,
+                    value: pair.value.bytes, lease: pair.lease?.number ?? 0)
+            if wire.lease != 0 { leases.insert(wire.lease) }
+            records.append(ChangeRecord(change.kind == .put ? .put : .delete, revision: pair.modRevision, pair: wire.encoded()))
+        }
+        let (all, referred) = (records, leases)
+        state.withLock { state in
+            guard state.reader == number else { return }
+            if state.segment.isEmpty { state.begun = Clock.monotonic() }
+            var start = 0
+            while start < all.count {
+                let end = all[start...].firstIndex { $0.revision != all[start].revision } ?? all.count
+                state.segment.add(Array(all[start..<end]), told: order.clock.moment(of: all[start].revision).moment)
+                start = end
+            }
+            state.leases.formUnion(referred)
+        }
+    }
+
+    // MARK: To the target
+
+    private var isDue: Bool {
+        state.withLock { state in
+            guard !state.segment.isEmpty else { return false }
+            return Clock.monotonic() - state.begun >= UInt64(order.everySeconds) * 1_000_000_000
+                || state.segment.bytes.count > Self.waitingBytesMax / 2
+        }
+    }
+
+    private func send() async throws(ArchiveError) {
+        var (segment, leases, now) = state.withLock { state in
+            defer { (state.segment, state.leases, state.isSending) = (Self.segment(order), [], true) }
+            return (state.segment, state.leases, state.readUntil ?? ClusterClock.now)
+        }
+        for lease in await lifetimes(leases) { segment.add(lease) }
+        guard let revisions = segment.revisions else { return }
+        let (bytes, recipients) = (segment.finish(), order.recipients)
+        // After a target was away there is more to come, so these changes do not reach up to the present.
+        let end = order.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
+        let name = ChangesName(order.history, revisions, complete: end, isSealed: !recipients.isEmpty)
+        try await target.run { target throws(ArchiveError) in
+            let writer = try PackedWriter(target, "\(name)", to: recipients, level: 1)
+            do throws(ArchiveError) {
+                try writer.append(bytes)
+                _ = try writer.finish()
+            } catch {
+                writer.abandon()
+                throw error
+            }
+        }
+        state.withLock { state in
+            state.isSending = false
+            (state.progress.revision, state.progress.moment, state.progress.trouble) = (revisions.upperBound, end, nil)
+        }
+    }
+
+    /// Leases that have ended meanwhile are left out. A restore to a moment when they existed gives them a minute.
+    private func lifetimes(_ leases: Set<Int64>) async -> [LeaseRecord] {
+        var found: [LeaseRecord] = []
+        for id in leases.sorted() {
+            // An unknown lease is no reason to lose the changes.
+            guard let answer = try? await client.leases.timeToLive(LeaseTimeToLiveRequest(id: id)), answer.grantedTTL > 0 else { continue }
+            found.append(LeaseRecord(id: id, grantedSeconds: answer.grantedTTL))
+        }
+        return found
+    }
+
+    /// When there are no changes, a small note is sent from time to time that says so.
+    private func noteQuiet() async throws(ArchiveError) {
+        let now = ClusterClock.now
+        let revision: Int64
+        do throws(ClientError) {
+            var request = RangeRequest(key: [0], rangeEnd: [0])
+            (request.countOnly, request.limit) = (true, 1)
+            revision = try await client.kv.range(request).header?.revision ?? 0
+        } catch { throw .cluster("cannot ask for the revision: \(error)") }
+        // If the revision is higher, changes are on their way.
+        guard revision == progress.revision else { return }
+        let (name, text) = (order.history.changesKnown, ChangesKnown(revision: revision, moment: now).text)
+        try await target.run { target throws(ArchiveError) in
+            do throws(TargetError) { try target.writeAll(name, Array(text.utf8)) } catch { throw .target(error) }
+        }
+        state.withLock { ($0.progress.moment, $0.progress.trouble) = (now, nil) }
+    }
+}

@@ -1,0 +1,26 @@
+// Knows when the cluster wrote its revisions, for everything that sends changes to a target.
+
+import BackupModel
+import Linux
+
+package final class ClusterClock: Sendable {
+    private let clock = Mutex(RevisionClock())
+
+    package init() {}
+
+    static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+
+    func note(_ revision: Int64) {
+        let now = Self.now
+        clock.withLock { $0.note(revision, at: now) }
+    }
+
+    /// The time by which a revision existed, and the last revision with the same time.
+    func moment(of revision: Int64) -> (moment: Moment, through: Int64) {
+        let now = Self.now
+        return clock.withLock { ($0.moment(of: revision, now: now), $0.through(revision)) }
+    }
+
+    /// The time up to which there was nothing newer than this revision; nil when that is not known.
+    func end(of revision: Int64, now: Moment) -> Moment? { clock.withLock { $0.end(of: revision, now: now) } }
+}

@@ -1,0 +1,93 @@
+// Takes one full backup into one target: sealed, sent, read back, opened and compared. It is opened with a key made for this backup
+// only, which never leaves this process's memory. The proof thus covers every byte that a restore would need, and the recipients'
+// keys never come near a host of the cluster.
+
+import BackupModel
+import BackupTargets
+import Crypto
+import Linux
+import Primitives
+
+package struct FullBackup: Sendable {
+    package let recipients: [Recipient]
+    package let rateBytesMax: Int64
+    /// A key for this backup alone, with which it is read back.
+    private let ownKey = AgeIdentity.generate()
+
+    package init(to recipients: [Recipient], rateBytesMax: Int64) {
+        self.recipients = recipients
+        self.rateBytesMax = rateBytesMax
+    }
+
+    private var sealedTo: [Recipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
+
+    /// `complete` gets the manifest with what is known here, and adds the rest. When this returns, the backup is `taken`.
+    package func take(
+        _ staged: StagedSnapshot, in history: BackupHistory, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
+        _ complete: (inout BackupManifest) -> Void
+    ) throws(ArchiveError) -> BackupManifest {
+        let name = BackupName(history, revision: staged.facts.revision, taken: staged.taken)
+        let isSealed = !recipients.isEmpty
+        let source = try DatabaseFile(staged.path)
+        let stored = try send(name.snapshot(isSealed: isSealed), target) { writer throws(ArchiveError) in
+            var pace = Pace(bytesPerSecond: rateBytesMax)
+            var offset = 0
+            while true {
+                let piece: [UInt8]
+                do throws(SystemError) { piece = try source.read(offset, 1 << 20) } catch { throw .disk(error) }
+                if piece.isEmpty { return }
+                offset += piece.count
+                try writer.append(piece)
+                pace.block(after: piece.count)
+            }
+        }
+        var manifest = BackupManifest(
+            name, staged.facts, stored: stored, snapshot: staged.file, recipients: recipients.map(\.description), host: host)
+        if !operatorFiles.isEmpty {
+            manifest.operatorBundle = try send(name.operatorBundle(isSealed: isSealed), target) { writer throws(ArchiveError) in
+                try writer.append(BundledFile.write(operatorFiles, at: name.taken))
+            }
+        }
+        complete(&manifest)
+        try Self.write(manifest, target)
+        return manifest
+    }
+
+    private func send(
+        _ name: String, _ target: any BackupTarget, _ fill: (PackedWriter) throws(ArchiveError) -> Void
+    ) throws(ArchiveError) -> BackupManifest.Stored {
+        let writer = try PackedWriter(target, name, to: sealedTo)
+        do throws(ArchiveError) {
+            try fill(writer)
+            return try writer.finish()
+        } catch {
+            writer.abandon()
+            throw error
+        }
+    }
+
+    /// Reads the backup from the target and opens it. Throws when anything differs from the manifest.
+    package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
+        let reader = PackedReader(target, manifest.snapshotName, with: [ownKey])
+        let digest = SHA256Digest()
+        var pace = Pace(bytesPerSecond: rateBytesMax)
+        var bytes: Int64 = 0
+        while let piece = try reader.next() {
+            digest.update(piece)
+            bytes += Int64(piece.count)
+            pace.block(after: piece.count)
+        }
+        guard reader.stored == manifest.stored else {
+            throw .differs(name: manifest.snapshotName, what: "the target gives back \(reader.stored?.bytes ?? 0) bytes that differ")
+        }
+        guard manifest.snapshot == BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())) else {
+            throw .differs(name: manifest.snapshotName, what: "its content is different")
+        }
+        guard manifest.operatorBundle != nil else { return }
+        _ = try BackupArchive(target).operatorFiles(of: manifest, with: [ownKey])
+    }
+
+    package static func write(_ manifest: BackupManifest, _ target: any BackupTarget) throws(ArchiveError) {
+        do throws(TargetError) { try target.writeAll(manifest.name.manifest, Array(manifest.text.utf8)) } catch { throw .target(error) }
+    }
+}

@@ -1,0 +1,94 @@
+// Asks the members for what the backup process needs to know: whose turn it is, whether the local member can deliver data, and when
+// revisions were written.
+
+import BackupModel
+import CoveyClient
+import Linux
+import Primitives
+import Protobuf
+
+final class MemberSight: Sendable {
+    struct State: Sendable {
+        /// The member whose host takes the backups.
+        var taker: String?
+        /// The client address of the local member; nil when it is not a voter.
+        var own: String?
+        var voters: [String] = []
+        /// Members of another incarnation answer: the cluster was restored or recreated.
+        var isReplaced = false
+    }
+
+    private let client: Client
+    private let host: String
+    private let history: BackupHistory
+    private let state = Mutex(State())
+    let clock = ClusterClock()
+    /// Members are asked one after the other while they work, so small differences are normal.
+    private static let lagMax: UInt64 = 20_000
+
+    init(_ client: Client, host: String, _ history: BackupHistory) {
+        self.client = client
+        self.host = host
+        self.history = history
+    }
+
+    var current: State { state.withLock { $0 } }
+    var isOurTurn: Bool { state.withLock { $0.taker == host && $0.own != nil && !$0.isReplaced } }
+
+    func look() async {
+        // When nobody answers, the earlier state is kept.
+        guard let members = try? await client.members(timeout: .seconds(5)) else { return }
+        var (found, seen) = ([BackupTurn.Member](), State())
+        for member in members where !member.isLearner {
+            guard let endpoint = member.clientURLs.first else { continue }
+            // A member that does not answer is not up.
+            let status = try? await client.maintenance.status(
+                StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: endpoint))
+            found.append(
+                BackupTurn.Member(name: member.name, isLeader: status?.leader == member.id, isUp: status.map { $0.leader != 0 } ?? false))
+            if let header = status?.header {
+                seen.isReplaced = seen.isReplaced || header.clusterId != history.id
+                clock.note(header.revision)
+            }
+            seen.voters.append(endpoint)
+            if member.name == host { seen.own = endpoint }
+        }
+        seen.taker = BackupTurn.host(found)
+        let now = seen
+        state.withLock { $0 = now }
+    }
+
+    /// Reads only the state of the local member, which is cheap enough to do often.
+    func glance() async {
+        guard let own = current.own else { return }
+        // A member that does not answer is asked again a second later.
+        let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: own))
+        if let revision = status?.header?.revision { clock.note(revision) }
+    }
+
+    /// This host's own member if it is up to date, and all voters. A member that is behind or is receiving a snapshot cannot be
+    /// copied.
+    func source() async throws(ArchiveError) -> (endpoint: String, voters: [String]) {
+        let seen = current
+        guard let source = seen.own else { throw .cluster("\(host) has no voter to copy") }
+        var (own, newest, isReplaced): (UInt64, UInt64, Bool) = (0, 0, false)
+        for endpoint in seen.voters {
+            do throws(ClientError) {
+                let options = CallOptions(deadline: .after(.seconds(5)), endpoint: endpoint)
+                let status = try await client.maintenance.status(StatusRequest(), options)
+                isReplaced = isReplaced || status.header?.clusterId != history.id
+                newest = max(newest, status.raftAppliedIndex)
+                if endpoint == source { own = status.raftAppliedIndex }
+            } catch {
+                // Other members may be down, which is when a backup is needed most.
+                if endpoint == source { throw .cluster("the member of \(host) does not answer: \(error)") }
+            }
+        }
+        // The revisions of different incarnations must never be mixed.
+        guard !isReplaced else { throw .cluster("members of another cluster answer: the cluster was restored or created again") }
+        guard own + Self.lagMax >= newest else {
+            throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it is not")
+        }
+        return (source, seen.voters)
+    }
+}

@@ -1,0 +1,49 @@
+// Deletes from a target what its retention rules no longer keep, and the remains of interrupted backups. It runs only after a
+// backup was verified there, so that a target in trouble keeps everything it has.
+
+import BackupModel
+import BackupTargets
+import Primitives
+
+package enum Pruning {
+    package struct Result: Equatable, Sendable {
+        package var backups: [BackupName] = []
+        package var segments = 0
+        /// Why nothing was deleted.
+        package var refusal: String?
+    }
+
+    /// A backup without a manifest that is this old is no longer being taken.
+    private static let unfinishedSeconds: Int64 = 86_400
+
+    /// `reallyRemoves`: false to only report what would be deleted.
+    package static func run(
+        _ target: any BackupTarget, _ history: BackupHistory, _ retention: Retention, now: Moment, reallyRemoves: Bool = true
+    ) throws(ArchiveError) -> Result {
+        let contents = try BackupArchive(target).contents(of: history.cluster)
+        let verdict = retention.removable(
+            contents.manifests.filter { $0.name.history == history }, contents.segments.filter { $0.history == history }, now: now)
+        if let refusal = verdict.refusal { return Result(refusal: refusal) }
+        guard contents.unreadable.isEmpty else {
+            return Result(refusal: "\(contents.unreadable[0]); all are kept until that is corrected")
+        }
+        let result = Result(backups: verdict.backups, segments: verdict.segments.count)
+        guard reallyRemoves else { return result }
+        let forgotten = contents.incomplete.filter { $0.history == history && $0.taken.seconds < now.seconds - unfinishedSeconds }
+        do throws(TargetError) {
+            for name in verdict.backups + forgotten { try remove(name, target) }
+            for segment in verdict.segments { try target.remove("\(segment)") }
+            try target.removeUnfinished(history.folder, now: now)
+        } catch { throw .target(error) }
+        return result
+    }
+
+    /// The manifest is deleted first, so that every listed backup exists.
+    private static func remove(_ name: BackupName, _ target: any BackupTarget) throws(TargetError) {
+        try target.remove(name.manifest)
+        for isSealed in [true, false] {
+            try target.remove(name.snapshot(isSealed: isSealed))
+            try target.remove(name.operatorBundle(isSealed: isSealed))
+        }
+    }
+}

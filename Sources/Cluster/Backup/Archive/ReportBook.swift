@@ -1,0 +1,49 @@
+// The report of the backup process, kept in memory and written to a file for others.
+
+import BackupModel
+import Crypto
+import Inventory
+import Linux
+import Primitives
+
+final class ReportBook: Sendable {
+    private let path: String
+    private let report: Mutex<BackupReport>
+
+    init(_ settings: BackupWork.Settings) {
+        path = settings.folder + "/" + BackupWork.reportName
+        let now = Self.now
+        // The time since which backups are wanted affects their health, so it must survive a restart of this process. An unreadable
+        // report counts as missing.
+        let earlier = (try? KeyFile.read(path).bytes).flatMap { BackupReport($0) }
+        var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
+        report.isSealed = !settings.order.recipients.isEmpty
+        report.targets = settings.order.targets.map { BackupReport.Target(name: $0.name) }
+        self.report = Mutex(report)
+    }
+
+    private static var now: Moment { Moment(nanoseconds: Int64(Clock.wall())) }
+
+    func known(_ target: String) -> BackupReport.Target {
+        report.withLock { report in report.targets.first { $0.name == target } } ?? BackupReport.Target(name: target)
+    }
+
+    func note(_ target: String, _ change: (inout BackupReport.Target) -> Void) {
+        report.withLock { report in
+            if let i = report.targets.firstIndex(where: { $0.name == target }) { change(&report.targets[i]) }
+        }
+    }
+
+    func phase(_ text: String) {
+        report.withLock { $0.phase = text }
+        write()
+    }
+
+    func isTaking(_ isOurTurn: Bool) { report.withLock { $0.isTaking = isOurTurn } }
+
+    func write() {
+        var current = report.withLock { $0 }
+        current.written = Self.now
+        LocalFile.write(current.json.text() + "\n", to: path)
+    }
+}

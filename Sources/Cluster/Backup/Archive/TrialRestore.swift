@@ -1,0 +1,162 @@
+// Verifies a backup by starting a member on it. The member runs alone, with sockets in a folder, so it needs no network. It must
+// report the same as the cluster's members did at that revision. Afterwards it is stopped and its folder is deleted.
+//
+// The server is always Covey's, whatever the cluster runs; it reads etcd's snapshots exactly as etcd does.
+
+import CoveyClient
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import WAL
+
+package struct TrialRestore {
+    /// The path of `covey` itself.
+    package var program: String
+    /// A folder that is created for the trial and deleted afterwards. Its path must be short, because it contains sockets.
+    package var folder: String
+    /// How long the member may take to start on a large store.
+    package var startSeconds: UInt64 = 900
+
+    package init(program: String, folder: String) {
+        self.program = program
+        self.folder = folder
+    }
+
+    /// The answers of the member that was started on the snapshot.
+    package struct Outcome: Equatable, Sendable {
+        package var hash: UInt32
+        package var compactRevision: Int64
+        package var keys: Int64
+        package var version: String
+    }
+
+    package struct Failure: Error, Equatable, Sendable, CustomStringConvertible {
+        package var description: String
+        package init(_ description: String) { self.description = description }
+    }
+
+    /// `compactRevision`: how far the cluster's members had compacted. The trial's member compacts as far, because the hash depends
+    /// on it. 0 to leave the backup as it is.
+    package func run(
+        _ snapshot: String, revision: Int64, compactRevision: Int64, usesAuth: Bool
+    ) async throws(Failure) -> Outcome {
+        try makeFolder()
+        defer { removeFolder() }
+        let data = folder + "/data"
+        let name = ["--name=trial", "--initial-cluster=trial=http://localhost:2380", "--initial-advertise-peer-urls=http://localhost:2380"]
+        try await finish(start("restore", ["util", "snapshot", "restore", snapshot, "--data-dir=\(data)"] + name), "restore")
+        // Nobody here knows the passwords, and nobody else can reach this member.
+        if usesAuth { try switchOffAuth(data + "/member/store") }
+        let server = try start(
+            "server",
+            [
+                "run-member", String(getpid()), "--data-dir=\(data)", "--listen-client-urls=unix://\(folder)/c",
+                "--advertise-client-urls=http://localhost:2379",
+                "--listen-peer-urls=unix://\(folder)/p", "--quota-backend-bytes=1099511627776",
+            ] + name)
+        defer { stop(server) }
+        var configuration = ClientConfiguration(endpoints: ["unix://\(folder)/c"])
+        configuration.timeout = .seconds(Int64(startSeconds))
+        let client: Client
+        do throws(ClientError) { client = try Client(configuration) } catch { throw Failure("\(error)") }
+        defer { client.close() }
+        let version = try await serving(client, server)
+        do throws(ClientError) {
+            if compactRevision > 0, try await compacted(client, revision) < compactRevision {
+                _ = try await client.kv.compact(CompactionRequest(revision: compactRevision, physical: true))
+            }
+            let answer = try await client.maintenance.hashKV(HashKVRequest(revision: revision))
+            let keys = try await Witnesses.counted(client, revision)
+            // A member that can count its keys may still have lost some, so the keys are read, too.
+            _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
+            return Outcome(hash: answer.hash, compactRevision: max(0, answer.compactRevision), keys: keys, version: version)
+        } catch { throw Failure("a member started on it answers: \(error)") }
+    }
+
+    private func compacted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
+        try await client.maintenance.hashKV(HashKVRequest(revision: revision)).compactRevision
+    }
+
+    private func serving(_ client: Client, _ server: SupervisedProcess) async throws(Failure) -> String {
+        let end = Clock.monotonic() + startSeconds * 1_000_000_000
+        while Clock.monotonic() < end {
+            if let exit = server.exit() { throw Failure("no member starts on it: \(exit): \(lastWords("server"))") }
+            // Before the member listens, there is no error to report.
+            if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
+                status.leader != 0
+            {
+                return status.version
+            }
+            try? await Task.sleep(nanoseconds: 50_000_000)
+        }
+        throw Failure("a member started on it does not serve after \(startSeconds) s: \(lastWords("server"))")
+    }
+
+    private func switchOffAuth(_ path: String) throws(Failure) {
+        do throws(StoreError) {
+            let store = try LMDBStore.open(path)
+            var batch = StoreBatch(number: 1)
+            batch.put(.auth, Array("authEnabled".utf8), [0])
+            store.submit(batch)
+            store.waitUntilCommitted()
+            if let failure = store.failure { throw failure }
+        } catch { throw Failure("\(error)") }
+    }
+
+    // MARK: Processes and files
+
+    private func start(_ name: String, _ words: [String]) throws(Failure) -> SupervisedProcess {
+        do throws(SystemError) { return try SupervisedProcess.start(program, ["covey"] + words, log: "\(folder)/\(name).log") } catch {
+            throw Failure("\(error)")
+        }
+    }
+
+    private func finish(_ process: SupervisedProcess, _ name: String) async throws(Failure) {
+        while true {
+            if let exit = process.exit() {
+                guard exit == .code(0) else { throw Failure("it cannot be restored: \(lastWords(name))") }
+                return
+            }
+            do { try await Task.sleep(nanoseconds: 20_000_000) } catch {
+                stop(process)
+                throw Failure("stopped")
+            }
+        }
+    }
+
+    /// This member has nothing to lose.
+    private func stop(_ process: SupervisedProcess) {
+        if process.exit() != nil { return }
+        process.send(SIGKILL)
+        while process.exit() == nil { usleep(5_000) }
+    }
+
+    private func lastWords(_ name: String) -> String {
+        // An unreadable log counts as empty.
+        guard let file = try? DatabaseFile("\(folder)/\(name).log"), let bytes = try? file.read(max(0, file.bytes - 2000), 2000) else {
+            return ""
+        }
+        return String(decoding: bytes, as: UTF8.self).split(whereSeparator: \.isNewline).suffix(2).joined(separator: " | ")
+    }
+
+    private func makeFolder() throws(Failure) {
+        removeFolder()
+        guard unsafe mkdir(folder, 0o700) == 0 else { throw Failure("\(SystemError("make", folder))") }
+    }
+
+    func removeFolder() {
+        // If something cannot be deleted, the next trial fails because of it and says so.
+        try? Self.remove(folder)
+    }
+
+    private static func remove(_ path: String) throws(DiskError) {
+        var status = stat()
+        guard unsafe lstat(path, &status) == 0 else { return }
+        guard status.st_mode & S_IFMT == S_IFDIR else { return try Disk.remove(path) }
+        for name in try Disk.names(in: path) { try remove(path + "/" + name) }
+        _ = unsafe rmdir(path)
+    }
+}

@@ -1,0 +1,88 @@
+// Asks the members for the hash of the history at a revision, and for the number of keys. A backup is correct when they agree with
+// each other and with a member that was started from the backup.
+
+import BackupModel
+import CoveyClient
+import Primitives
+import Protobuf
+
+package struct Witnesses: Equatable, Sendable {
+    package var revision: Int64
+    /// The hash depends on this revision, so members must be compacted equally before they are compared.
+    package var compactRevision: Int64
+    package var hash: UInt32
+    package var keys: Int64
+    /// The endpoints that gave this answer.
+    package var endpoints: [String]
+
+    package enum Disagreement: Error, Equatable, Sendable, CustomStringConvertible {
+        /// The revision was already compacted. The next backup will do.
+        case tooLate
+        case differ([String])
+        case silent(String)
+
+        package var description: String {
+            switch self {
+            case .tooLate: "the members have compacted that revision in the meantime"
+            case .differ(let words): "the members disagree about their data: \(words.joined(separator: ", ")); see: covey doctor"
+            case .silent(let why): "no member could be asked: \(why)"
+            }
+        }
+    }
+
+    /// How the answers of a member that was started on the backup differ; nil when they are the same.
+    package func difference(_ outcome: TrialRestore.Outcome) -> String? {
+        guard outcome.compactRevision == compactRevision else {
+            return "a member started on it is compacted at \(outcome.compactRevision), the cluster at \(compactRevision)"
+        }
+        guard outcome.hash == hash else {
+            return "a member started on it has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(hash, radix: 16))"
+        }
+        return outcome.keys == keys ? nil : "a member started on it has \(outcome.keys) keys, the cluster \(keys)"
+    }
+
+    /// Asks all members that can be reached, and asks again if one of them compacted in between.
+    package static func ask(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Disagreement) -> Witnesses {
+        var last = ""
+        for _ in 0..<5 {
+            var said: [(endpoint: String, answer: HashKVResponse)] = []
+            for endpoint in endpoints {
+                do throws(ClientError) {
+                    let options = CallOptions(deadline: .after(.seconds(120)), endpoint: endpoint)
+                    said.append((endpoint, try await client.maintenance.hashKV(HashKVRequest(revision: revision), options)))
+                } catch {
+                    if error.message.contains("has been compacted") { throw .tooLate }
+                    last = "\(error)"
+                }
+            }
+            guard let first = said.first else { throw .silent(last) }
+            // During a compaction the members are at different revisions for a moment.
+            guard said.allSatisfy({ $0.answer.compactRevision == first.answer.compactRevision }) else {
+                try? await Task.sleep(nanoseconds: 1_000_000_000)
+                continue
+            }
+            guard said.allSatisfy({ $0.answer.hash == first.answer.hash }) else {
+                throw .differ(said.map { "\($0.endpoint) says \(String($0.answer.hash, radix: 16))" })
+            }
+            let keys = try await count(client, revision)
+            return Witnesses(
+                revision: revision, compactRevision: max(0, first.answer.compactRevision), hash: first.answer.hash, keys: keys,
+                endpoints: said.map(\.endpoint))
+        }
+        throw .silent("the members have compacted up to different revisions")
+    }
+
+    private static func count(_ client: Client, _ revision: Int64) async throws(Disagreement) -> Int64 {
+        do throws(ClientError) { return try await counted(client, revision) } catch {
+            if error.message.contains("has been compacted") { throw .tooLate }
+            throw .silent("\(error)")
+        }
+    }
+
+    /// The number of keys that existed at a revision.
+    static func counted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
+        var request = RangeRequest(key: [0], rangeEnd: [0])
+        (request.revision, request.countOnly) = (revision, true)
+        return try await client.kv.range(request).count
+    }
+}

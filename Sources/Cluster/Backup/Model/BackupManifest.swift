@@ -1,0 +1,195 @@
+// Describes a full backup without opening it, in a small JSON file beside it. The file is written last, so an interrupted backup
+// has none. It is written again once the backup has been verified.
+
+import JSON
+import Primitives
+
+package struct BackupManifest: Equatable, Sendable {
+    package enum State: Equatable, Sendable {
+        /// The backup is in the target, but nobody has restored it yet.
+        case taken
+        /// The backup was read back from the target and opened, and a member was started on it.
+        case verified(Moment)
+        /// A check found a mismatch. The backup is kept, but never counted.
+        case suspect(String)
+
+        package var word: String {
+            switch self {
+            case .taken: "taken"
+            case .verified: "verified"
+            case .suspect: "suspect"
+            }
+        }
+        package var isVerified: Bool { if case .verified = self { true } else { false } }
+        package var isSuspect: Bool { if case .suspect = self { true } else { false } }
+    }
+
+    /// A file of the backup as it lies in the target.
+    package struct Stored: Equatable, Sendable {
+        package var bytes: Int64
+        /// 64 hexadecimal digits.
+        package var sha256: String
+
+        package init(bytes: Int64, sha256: String) {
+            self.bytes = bytes
+            self.sha256 = sha256
+        }
+    }
+
+    package var name: BackupName
+    /// The state of the store when it was copied.
+    package var facts: SnapshotFacts
+    /// The sealed file, and the snapshot inside it including the digest at its end.
+    package var stored: Stored
+    package var snapshot: Stored
+    package var operatorBundle: Stored?
+    /// The public keys whose owners can open it: `age1...`. When there are none, everybody can read it.
+    package var recipients: [String]
+    /// The host whose member was copied, and the versions of the software involved.
+    package var host: String
+    package var serverVersion: String
+    package var programVersion: String
+    /// The names of the voters that had the same hash at that revision.
+    package var witnesses: [String]
+    /// The digest of the inventory in effect.
+    package var inventoryDigest: String
+    package var inventoryGeneration: Int64
+    package var state: State
+
+    package var isSealed: Bool { !recipients.isEmpty }
+    package var snapshotName: String { name.snapshot(isSealed: isSealed) }
+    package var operatorName: String { name.operatorBundle(isSealed: isSealed) }
+
+    package init(
+        _ name: BackupName, _ facts: SnapshotFacts, stored: Stored, snapshot: Stored, recipients: [String], host: String
+    ) {
+        self.name = name
+        self.facts = facts
+        self.stored = stored
+        self.snapshot = snapshot
+        self.recipients = recipients
+        self.host = host
+        (serverVersion, programVersion, witnesses) = ("", "", [])
+        (inventoryDigest, inventoryGeneration) = ("", 0)
+        state = .taken
+    }
+}
+
+/// What a snapshot contains, counted while reading it.
+package struct SnapshotFacts: Equatable, Sendable {
+    package var revision: Int64
+    /// The history before this revision was compacted.
+    package var compactRevision: Int64
+    /// The hash that HashKV returns at that revision on every member; nil until it is computed.
+    package var hashKV: UInt32?
+    /// The number of existing keys, and of all records in their history.
+    package var keys: Int64
+    package var records: Int64
+    package var leases: Int64
+    package var usesAuth: Bool
+    package var authRevision: Int64
+    /// The alarms that were active when the backup was taken: `NOSPACE`, `CORRUPT`.
+    package var alarms: [String]
+
+    package init(revision: Int64, compactRevision: Int64) {
+        self.revision = revision
+        self.compactRevision = compactRevision
+        (keys, records, leases, usesAuth, authRevision, alarms) = (0, 0, 0, false, 0, [])
+    }
+}
+
+// MARK: JSON
+
+extension BackupManifest {
+    package static let schemaVersion: Int64 = 1
+    /// No manifest is longer than this.
+    package static let bytesMax = 1 << 20
+
+    /// Why a manifest cannot be used.
+    package struct Unreadable: Error, Equatable, CustomStringConvertible { package var description: String }
+
+    package var json: JSONValue {
+        var members: [JSONValue.Member] = [
+            .init("schemaVersion", .number(Self.schemaVersion)), .init("kind", .string("covey-backup")),
+            .init("cluster", .string(name.history.cluster)), .init("clusterID", .string(ClusterIDText.text(name.history.id))),
+            .init("state", .string(state.word)),
+        ]
+        if case .verified(let at) = state { members.append(.init("verifiedAt", .string("\(at)"))) }
+        if case .suspect(let why) = state { members.append(.init("suspectBecause", .string(why))) }
+        members += [
+            .init("takenAt", .string("\(name.taken)")), .init("revision", .number(facts.revision)),
+            .init("compactRevision", .number(facts.compactRevision)), .init("hashKV", facts.hashKV.map { .number($0) } ?? .null),
+            .init("keys", .number(facts.keys)), .init("records", .number(facts.records)), .init("leases", .number(facts.leases)),
+            .init("auth", .bool(facts.usesAuth)), .init("authRevision", .number(facts.authRevision)),
+            .init("alarms", .array(facts.alarms.map { .string($0) })), .init("witnesses", .array(witnesses.map { .string($0) })),
+            .init("recipients", .array(recipients.map { .string($0) })), .init("stored", stored.json), .init("snapshot", snapshot.json),
+        ]
+        if let operatorBundle { members.append(.init("operatorBundle", operatorBundle.json)) }
+        members += [
+            .init("host", .string(host)), .init("serverVersion", .string(serverVersion)), .init("programVersion", .string(programVersion)),
+            .init("inventoryDigest", .string(inventoryDigest)), .init("inventoryGeneration", .number(inventoryGeneration)),
+        ]
+        return .object(members)
+    }
+
+    /// One line for each value, so that people can read it as well.
+    package var text: String {
+        let lines = (json.members ?? []).map { "  " + JSONValue.string($0.name).text() + ": " + $0.value.text() }
+        return "{\n" + lines.joined(separator: ",\n") + "\n}\n"
+    }
+
+    /// Parses the file with this name. Its content must agree with the name.
+    package init(_ bytes: [UInt8], of name: BackupName) throws(Unreadable) {
+        let json: JSONValue
+        do throws(JSONError) { json = try JSONValue(parsing: bytes) } catch { throw Unreadable(description: "\(name.manifest): \(error)") }
+        func bad(_ field: String) -> Unreadable { Unreadable(description: "\(name.manifest): \(field) is missing or makes no sense") }
+        func number(_ field: String) throws(Unreadable) -> Int64 {
+            guard let value = json[field]?.int64, value >= 0 else { throw bad(field) }
+            return value
+        }
+        func texts(_ field: String) throws(Unreadable) -> [String] {
+            guard let values = json[field]?.array else { throw bad(field) }
+            return values.compactMap(\.string)
+        }
+        guard let version = json["schemaVersion"]?.int64, json["kind"]?.string == "covey-backup" else { throw bad("schemaVersion") }
+        guard version <= Self.schemaVersion else {
+            throw Unreadable(description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); use that one")
+        }
+        guard json["cluster"]?.string == name.history.cluster, json["clusterID"]?.string == ClusterIDText.text(name.history.id),
+            json["takenAt"]?.string.flatMap(Moment.parse) == name.taken, json["revision"]?.int64 == name.revision
+        else { throw Unreadable(description: "\(name.manifest) is the manifest of another backup") }
+        var facts = SnapshotFacts(revision: name.revision, compactRevision: try number("compactRevision"))
+        facts.hashKV = json["hashKV"]?.uint64.flatMap { UInt32(exactly: $0) }
+        (facts.keys, facts.records, facts.leases) = (try number("keys"), try number("records"), try number("leases"))
+        (facts.usesAuth, facts.authRevision) = (json["auth"]?.bool ?? false, try number("authRevision"))
+        facts.alarms = try texts("alarms")
+        guard let stored = Stored(json["stored"]) else { throw bad("stored") }
+        guard let snapshot = Stored(json["snapshot"]) else { throw bad("snapshot") }
+        self.init(name, facts, stored: stored, snapshot: snapshot, recipients: try texts("recipients"), host: json["host"]?.string ?? "")
+        operatorBundle = Stored(json["operatorBundle"])
+        serverVersion = json["serverVersion"]?.string ?? ""
+        programVersion = json["programVersion"]?.string ?? ""
+        witnesses = try texts("witnesses")
+        inventoryDigest = json["inventoryDigest"]?.string ?? ""
+        inventoryGeneration = try number("inventoryGeneration")
+        switch json["state"]?.string {
+        case "taken": state = .taken
+        case "verified":
+            guard let at = json["verifiedAt"]?.string.flatMap(Moment.parse) else { throw bad("verifiedAt") }
+            state = .verified(at)
+        case "suspect": state = .suspect(json["suspectBecause"]?.string ?? "")
+        default: throw bad("state")
+        }
+    }
+}
+
+extension BackupManifest.Stored {
+    fileprivate var json: JSONValue { .object([.init("bytes", .number(bytes)), .init("sha256", .string(sha256))]) }
+
+    fileprivate init?(_ json: JSONValue?) {
+        guard let bytes = json?["bytes"]?.int64, bytes >= 0, let digest = json?["sha256"]?.string,
+            Hexadecimal.decode(digest)?.count == 32
+        else { return nil }
+        self.init(bytes: bytes, sha256: digest)
+    }
+}

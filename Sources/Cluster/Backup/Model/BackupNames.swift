@@ -1,0 +1,143 @@
+// The names of files in a backup target. They sort by revision, and nobody needs a key to list them:
+//
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.snapshot.zst.age     a whole backup, sealed
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.operator.zst.age     what a new operator needs
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json                 its manifest, written last
+//     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z.zst.age
+//     main/4f1c9a0b7d2e6c35/changes/known.json                                              up to when there are no others
+//
+// The second part is the cluster's id. Each bootstrap and each restore gives the cluster a new one, so revisions of different
+// histories are never mixed.
+
+import Primitives
+
+/// One history of a cluster: the cluster's name, and the id it was created with.
+package struct BackupHistory: Hashable, Sendable, Comparable, CustomStringConvertible {
+    package var cluster: String
+    package var id: UInt64
+
+    package init(cluster: String, id: UInt64) {
+        self.cluster = cluster
+        self.id = id
+    }
+
+    package var folder: String { "\(cluster)/\(ClusterIDText.text(id))/" }
+    package var changesKnown: String { folder + "changes/known.json" }
+    package var description: String { "\(cluster) \(ClusterIDText.text(id))" }
+
+    package static func < (a: BackupHistory, b: BackupHistory) -> Bool { (a.cluster, a.id) < (b.cluster, b.id) }
+}
+
+package enum ClusterIDText {
+    package static func text(_ id: UInt64) -> String {
+        let digits = String(id, radix: 16)
+        return String(repeating: "0", count: 16 - digits.count) + digits
+    }
+
+    static func id(_ text: some StringProtocol) -> UInt64? { text.utf8.count == 16 ? UInt64(text, radix: 16) : nil }
+}
+
+/// The name of a full backup. All files of the backup begin with it.
+package struct BackupName: Hashable, Sendable, Comparable, CustomStringConvertible {
+    package var history: BackupHistory
+    package var revision: Int64
+    /// The time of the backup, rounded down to a second.
+    package var taken: Moment
+
+    package init(_ history: BackupHistory, revision: Int64, taken: Moment) {
+        self.history = history
+        self.revision = revision
+        self.taken = Moment(seconds: taken.seconds)
+    }
+
+    /// The short form that people see and type: `918204-20261218T140000Z`.
+    package var short: String { "\(revision)-\(taken.compact)" }
+    package var description: String { "\(history.folder)full/\(RevisionText.padded(revision))-\(taken.compact)" }
+
+    package var manifest: String { description + ".json" }
+    package func snapshot(isSealed: Bool) -> String { description + ".snapshot.zst" + (isSealed ? ".age" : "") }
+    /// The file with everything besides the data that is needed to rebuild the cluster.
+    package func operatorBundle(isSealed: Bool) -> String { description + ".operator.zst" + (isSealed ? ".age" : "") }
+
+    package static func < (a: BackupName, b: BackupName) -> Bool {
+        (a.history, a.revision, a.taken) < (b.history, b.revision, b.taken)
+    }
+}
+
+/// The name of a file with changes. It holds all revisions from `first` to `last`.
+package struct ChangesName: Hashable, Sendable, Comparable, CustomStringConvertible {
+    package var history: BackupHistory
+    package var first: Int64
+    package var last: Int64
+    /// This file and the ones before it hold every change made up to this second.
+    package var complete: Moment
+    package var isSealed: Bool
+
+    package init(_ history: BackupHistory, _ revisions: ClosedRange<Int64>, complete: Moment, isSealed: Bool) {
+        self.history = history
+        first = revisions.lowerBound
+        last = revisions.upperBound
+        self.complete = Moment(seconds: complete.seconds)
+        self.isSealed = isSealed
+    }
+
+    package var description: String {
+        let revisions = "\(RevisionText.padded(first))-\(RevisionText.padded(last))"
+        return "\(history.folder)changes/\(revisions)-\(complete.compact).zst" + (isSealed ? ".age" : "")
+    }
+
+    package static func < (a: ChangesName, b: ChangesName) -> Bool {
+        (a.history, a.first, a.last, a.complete) < (b.history, b.first, b.last, b.complete)
+    }
+}
+
+enum RevisionText {
+    /// Pads to the length of the largest revision, so that names sort by revision.
+    static func padded(_ revision: Int64) -> String { CivilTime.padded(Int(revision), 19) }
+
+    static func revision(_ text: some StringProtocol) -> Int64? {
+        text.utf8.count == 19 && text.utf8.allSatisfy { (0x30...0x39).contains($0) } ? Int64(text) : nil
+    }
+}
+
+/// What kind of file a name in a target stands for.
+package enum StoredName: Equatable, Sendable {
+    case manifest(BackupName)
+    case snapshot(BackupName, isSealed: Bool)
+    case operatorBundle(BackupName, isSealed: Bool)
+    case changes(ChangesName)
+    case changesKnown(BackupHistory)
+
+    /// Nil when the file is not ours; such files are left alone.
+    package init?(_ name: String) {
+        let parts = name.split(separator: "/", omittingEmptySubsequences: false)
+        guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }
+        let history = BackupHistory(cluster: String(parts[0]), id: id)
+        if parts[2] == "changes" && parts[3] == "known.json" {
+            self = .changesKnown(history)
+            return
+        }
+        let dot = parts[3].firstIndex(of: ".") ?? parts[3].endIndex
+        let (stem, suffix) = (parts[3][..<dot].split(separator: "-"), parts[3][dot...])
+        guard let last = stem.last, let moment = Moment.parse(compact: last) else { return nil }
+        let revisions = stem.dropLast().compactMap { RevisionText.revision($0) }
+        guard revisions.count == stem.count - 1 else { return nil }
+        switch parts[2] {
+        case "full":
+            guard revisions.count == 1 else { return nil }
+            let backup = BackupName(history, revision: revisions[0], taken: moment)
+            switch suffix {
+            case ".json": self = .manifest(backup)
+            case ".snapshot.zst": self = .snapshot(backup, isSealed: false)
+            case ".snapshot.zst.age": self = .snapshot(backup, isSealed: true)
+            case ".operator.zst": self = .operatorBundle(backup, isSealed: false)
+            case ".operator.zst.age": self = .operatorBundle(backup, isSealed: true)
+            default: return nil
+            }
+        case "changes":
+            guard revisions.count == 2, revisions[0] <= revisions[1], suffix == ".zst" || suffix == ".zst.age" else { return nil }
+            self = .changes(ChangesName(history, revisions[0]...revisions[1], complete: moment, isSealed: suffix == ".zst.age"))
+        default: return nil
+        }
+    }
+}

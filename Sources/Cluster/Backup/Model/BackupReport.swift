@@ -1,0 +1,104 @@
+// The state of a cluster's backups, as reported by the process that takes them. It writes this file into its folder; the agent
+// reads it for status, health and metrics.
+
+import JSON
+import Primitives
+
+package struct BackupReport: Equatable, Sendable {
+    package struct Target: Equatable, Sendable {
+        package var name: String
+        /// The newest verified backup in this target, and the newest of all.
+        package var verified: BackupName?
+        package var taken: BackupName?
+        package var storedBytes: Int64 = 0
+        /// The target has every change up to this revision, which was the newest one at `changesMoment`.
+        package var changesRevision: Int64 = 0
+        package var changesMoment: Moment?
+        /// What is wrong with the target; nil when it works.
+        package var trouble: String?
+        /// Why changes cannot be sent.
+        package var changesTrouble: String?
+        /// The number of full backups that failed since this process started.
+        package var failures: Int64 = 0
+
+        package init(name: String) { self.name = name }
+    }
+
+    package var cluster: String
+    /// When the inventory first asked for backups.
+    package var since: Moment
+    package var written: Moment
+    /// `idle`, or the work in progress.
+    package var phase = "idle"
+    package var targets: [Target] = []
+    package var isSealed = true
+    /// This host takes the backups; the others only look at the targets.
+    package var isTaking = false
+    /// The newest verified backup in any target.
+    package var verified: BackupName? { targets.compactMap(\.verified).max { $0.taken < $1.taken } }
+
+    package init(cluster: String, since: Moment, written: Moment) {
+        self.cluster = cluster
+        self.since = since
+        self.written = written
+    }
+
+    // MARK: JSON
+
+    package var json: JSONValue {
+        .object([
+            .init("schemaVersion", .number(1)), .init("cluster", .string(cluster)), .init("since", .string("\(since)")),
+            .init("written", .string("\(written)")), .init("phase", .string(phase)), .init("sealed", .bool(isSealed)),
+            .init("taking", .bool(isTaking)),
+            .init("targets", .array(targets.map(\.json))),
+        ])
+    }
+
+    /// Nil when this is not a report, or has another version. Nothing is known then.
+    package init?(_ bytes: [UInt8]) {
+        // The kind of error does not matter, because the file is rewritten every few seconds.
+        guard let json = try? JSONValue(parsing: bytes) else { return nil }
+        self.init(json)
+    }
+
+    package init?(_ json: JSONValue) {
+        guard json["schemaVersion"]?.int64 == 1, let cluster = json["cluster"]?.string,
+            let since = json["since"]?.string.flatMap(Moment.parse), let written = json["written"]?.string.flatMap(Moment.parse)
+        else { return nil }
+        self.init(cluster: cluster, since: since, written: written)
+        phase = json["phase"]?.string ?? ""
+        isSealed = json["sealed"]?.bool ?? false
+        isTaking = json["taking"]?.bool ?? false
+        targets = (json["targets"]?.array ?? []).compactMap { Target($0) }
+    }
+}
+
+extension BackupReport.Target {
+    fileprivate var json: JSONValue {
+        var members: [JSONValue.Member] = [.init("name", .string(name))]
+        if let verified { members.append(.init("verified", .string(verified.manifest))) }
+        if let taken { members.append(.init("taken", .string(taken.manifest))) }
+        members += [.init("storedBytes", .number(storedBytes)), .init("changesRevision", .number(changesRevision))]
+        if let changesMoment { members.append(.init("changesMoment", .string("\(changesMoment)"))) }
+        if let trouble { members.append(.init("trouble", .string(trouble))) }
+        if let changesTrouble { members.append(.init("changesTrouble", .string(changesTrouble))) }
+        members.append(.init("failures", .number(failures)))
+        return .object(members)
+    }
+
+    fileprivate init?(_ json: JSONValue) {
+        guard let name = json["name"]?.string else { return nil }
+        self.init(name: name)
+        func backup(_ key: String) -> BackupName? {
+            guard let text = json[key]?.string, case .manifest(let name) = StoredName(text) else { return nil }
+            return name
+        }
+        (verified, taken) = (backup("verified"), backup("taken"))
+        storedBytes = json["storedBytes"]?.int64 ?? 0
+        changesRevision = json["changesRevision"]?.int64 ?? 0
+        changesMoment = json["changesMoment"]?.string.flatMap(Moment.parse)
+        trouble = json["trouble"]?.string
+        changesTrouble = json["changesTrouble"]?.string
+        failures = json["failures"]?.int64 ?? 0
+    }
+}

@@ -1,0 +1,282 @@
+// A file with the changes of a few seconds, for the time between two full backups. It holds every key that was put or deleted, in
+// the order in which a watch reported it, with the time of the report and the time to live of the leases that the keys refer to.
+//
+//     covey-changes 1\n                                                     then records: kind, length (varint), payload
+//     'H' JSON: cluster, clusterID, host, programVersion                    the first record
+//     'T' nanoseconds since 1970 (8 bytes, big endian)                      what follows was told then
+//     'L' lease id, seconds it was granted for (8 bytes each)               of leases that keys refer to
+//     'P' mvccpb.KeyValue                                                   a put, as it is stored
+//     'D' mvccpb.KeyValue                                                   a deletion: key and mod_revision
+//     'E' first revision, last revision, number of P and D (8 bytes each)   the last record
+//
+// All changes of one revision are in the same segment. Users, roles and alarms are missing because a watch does not report them; a
+// full backup is taken after they change.
+
+import JSON
+import Primitives
+import Protobuf
+
+package struct ChangeRecord: Equatable, Sendable {
+    package enum Kind: Equatable, Sendable { case put, delete }
+
+    package var kind: Kind
+    package var revision: Int64
+    /// The encoded mvccpb.KeyValue.
+    package var pair: [UInt8]
+
+    package init(_ kind: Kind, revision: Int64, pair: [UInt8]) {
+        self.kind = kind
+        self.revision = revision
+        self.pair = pair
+    }
+}
+
+package struct LeaseRecord: Hashable, Sendable {
+    package var id: Int64
+    package var grantedSeconds: Int64
+
+    package init(id: Int64, grantedSeconds: Int64) {
+        self.id = id
+        self.grantedSeconds = grantedSeconds
+    }
+}
+
+enum SegmentFormat {
+    static let magic = Array("covey-changes 1\n".utf8)
+    /// No request is this large, so longer records are damaged.
+    static let recordBytesMax = 256 << 20
+
+    /// The range of the payload whose length is stored at `at`. It may reach beyond the end of `bytes`. Nil when there is no
+    /// length.
+    static func payload(_ bytes: [UInt8], _ at: Int) -> Range<Int>? {
+        var (at, length, shift) = (at, 0, 0)
+        while at < bytes.count, shift < 35 {
+            let byte = bytes[at]
+            at += 1
+            length |= Int(byte & 0x7f) << shift
+            if byte < 0x80 { return at..<at + length }
+            shift += 7
+        }
+        return nil
+    }
+}
+
+/// Collects changes until the segment is written. Revisions ascend, and all changes of one revision are added together.
+package struct SegmentWriter: Sendable {
+    package private(set) var bytes: [UInt8]
+    package private(set) var revisions: ClosedRange<Int64>?
+    private var count: UInt64 = 0
+    private var told: Moment?
+
+    package init(_ history: BackupHistory, host: String, programVersion: String) {
+        bytes = SegmentFormat.magic
+        let head: JSONValue = .object([
+            .init("cluster", .string(history.cluster)), .init("clusterID", .string(ClusterIDText.text(history.id))),
+            .init("host", .string(host)), .init("programVersion", .string(programVersion)),
+        ])
+        append("H", Array(head.text().utf8))
+    }
+
+    package var isEmpty: Bool { revisions == nil }
+
+    package mutating func add(_ lease: LeaseRecord) {
+        append("L", Self.number(lease.id) + Self.number(lease.grantedSeconds))
+    }
+
+    /// Adds the changes of one revision.
+    package mutating func add(_ changes: [ChangeRecord], told moment: Moment) {
+        guard let revision = changes.first?.revision else { return }
+        invariant(revision > revisions?.upperBound ?? 0, "revision \(revision) follows \(revisions?.upperBound ?? 0)")
+        if moment != told {
+            append("T", Self.number(moment.nanoseconds))
+            told = moment
+        }
+        for change in changes {
+            invariant(change.revision == revision, "changes of \(revision) and \(change.revision) come apart")
+            append(change.kind == .put ? "P" : "D", change.pair)
+        }
+        count += UInt64(changes.count)
+        revisions = (revisions?.lowerBound ?? revision)...revision
+    }
+
+    /// Adds whole revisions in the form in which a member sends them, which is also the form in which they are written (`P` and
+    /// `D`). They are copied unchanged, in runs between two times. `told`: the time by which a revision existed, and the last
+    /// revision with the same time.
+    package mutating func add(
+        records: [UInt8], leases: inout Set<Int64>, told moment: (Int64) -> (moment: Moment, through: Int64)
+    ) throws(SegmentDamage) {
+        let all = records.rawSpan
+        // The records from `start` to `at` are not copied yet.
+        var (start, at) = (0, 0)
+        var (last, through, lastLease): (Int64, Int64, Int64) = (revisions?.upperBound ?? 0, 0, 0)
+        while at < records.count {
+            let kind = records[at]
+            guard kind == 0x50 || kind == 0x44, let payload = SegmentFormat.payload(records, at + 1), payload.upperBound <= records.count
+            else { throw SegmentDamage("the member sent something that is not a change") }
+            let (revision, lease) = try Self.facts(all.extracting(payload))
+            guard revision > last || revision == last && at > 0 else { throw SegmentDamage("revision \(revision) follows \(last)") }
+            if revision > through {
+                let found = moment(revision)
+                if found.moment != told {
+                    bytes.append(all.extracting(start..<at))
+                    start = at
+                    append("T", Self.number(found.moment.nanoseconds))
+                    told = found.moment
+                }
+                through = found.through
+            }
+            if lease != 0 && lease != lastLease { leases.insert(lease) }
+            (last, lastLease) = (revision, lease)
+            revisions = (revisions?.lowerBound ?? revision)...revision
+            count += 1
+            at = payload.upperBound
+        }
+        bytes.append(all.extracting(start..<at))
+    }
+
+    private static func facts(_ pair: RawSpan) throws(SegmentDamage) -> (revision: Int64, lease: Int64) {
+        do {
+            let pair = try KeyValueView(decoding: pair)
+            if !pair.key.isEmpty { return (pair.modRevision, pair.lease) }
+        } catch { throw SegmentDamage("a change cannot be decoded") }
+        throw SegmentDamage("a change has no key")
+    }
+
+    /// Returns the whole segment.
+    package mutating func finish() -> [UInt8] {
+        guard let revisions else { unreachable("an empty segment is not written") }
+        append("E", Self.number(revisions.lowerBound) + Self.number(revisions.upperBound) + Self.number(Int64(count)))
+        return bytes
+    }
+
+    private mutating func append(_ kind: Unicode.Scalar, _ payload: [UInt8]) {
+        bytes.append(UInt8(kind.value))
+        bytes.appendVarint(UInt64(payload.count))
+        bytes.append(contentsOf: payload)
+    }
+
+    private static func number(_ value: Int64) -> [UInt8] { (0..<8).map { UInt8(truncatingIfNeeded: value >> Int64(56 - 8 * $0)) } }
+}
+
+/// Why a segment cannot be used.
+package struct SegmentDamage: Error, Equatable, Sendable, CustomStringConvertible {
+    package var what: String
+    package init(_ what: String) { self.what = what }
+    package var description: String { "the file with changes is damaged: \(what)" }
+}
+
+/// Reads a segment while it arrives. `next` returns nil when it needs more bytes; `finish` says whether the segment was complete.
+package struct SegmentReader: Sendable {
+    package enum Record: Equatable, Sendable {
+        case lease(LeaseRecord)
+        case change(ChangeRecord, told: Moment)
+    }
+
+    private let name: ChangesName
+    private var bytes: [UInt8] = []
+    private var start = 0
+    private var hasBegun = false
+    private var hasHead = false
+    private var isOver = false
+    private var told = Moment(nanoseconds: 0)
+    private var count: Int64 = 0
+    private var last: Int64 = 0
+
+    /// The head of the segment must match its name.
+    package init(_ name: ChangesName) { self.name = name }
+
+    package mutating func feed(_ more: RawSpan) {
+        bytes.append(more)
+    }
+
+    package mutating func next() throws(SegmentDamage) -> Record? {
+        if !hasBegun {
+            guard bytes.count >= SegmentFormat.magic.count else { return nil }
+            guard bytes.starts(with: SegmentFormat.magic) else { throw SegmentDamage("it does not begin like one") }
+            start = SegmentFormat.magic.count
+            hasBegun = true
+        }
+        while let (kind, payload) = try record() {
+            if isOver { throw SegmentDamage("there is data after its end") }
+            if let found = try take(kind, payload) { return found }
+        }
+        return nil
+    }
+
+    package func finish() throws(SegmentDamage) {
+        guard isOver, start == bytes.count else { throw SegmentDamage("its end is missing") }
+    }
+
+    /// Removes the next whole record from the front and returns it.
+    private mutating func record() throws(SegmentDamage) -> (kind: UInt8, payload: [UInt8])? {
+        var at = start
+        guard at < bytes.count else {
+            bytes.removeAll(keepingCapacity: true)
+            start = 0
+            return nil
+        }
+        let kind = bytes[at]
+        at += 1
+        var (length, shift): (UInt64, UInt64) = (0, 0)
+        while true {
+            guard at < bytes.count else { return nil }
+            let byte = bytes[at]
+            at += 1
+            length |= UInt64(byte & 0x7f) << shift
+            if byte < 0x80 { break }
+            shift += 7
+            guard shift < 35 else { throw SegmentDamage("a length makes no sense") }
+        }
+        guard length <= UInt64(SegmentFormat.recordBytesMax) else { throw SegmentDamage("a record has \(length) bytes") }
+        guard bytes.count - at >= Int(length) else { return nil }
+        let payload = Array(bytes[at..<at + Int(length)])
+        start = at + Int(length)
+        bytes.forgetFront(&start)
+        return (kind, payload)
+    }
+
+    private mutating func take(_ kind: UInt8, _ payload: [UInt8]) throws(SegmentDamage) -> Record? {
+        guard hasHead || kind == 0x48 else { throw SegmentDamage("its head is missing") }
+        switch kind {
+        case 0x48:  // H
+            // A payload that is not JSON is not a head either.
+            let head = try? JSONValue(parsing: payload)
+            guard !hasHead, head?["cluster"]?.string == name.history.cluster,
+                head?["clusterID"]?.string == ClusterIDText.text(name.history.id)
+            else { throw SegmentDamage("it is of another cluster") }
+            hasHead = true
+            return nil
+        case 0x54:  // T
+            told = Moment(nanoseconds: try numbers(payload, 1)[0])
+            return nil
+        case 0x4c:  // L
+            let values = try numbers(payload, 2)
+            return .lease(LeaseRecord(id: values[0], grantedSeconds: values[1]))
+        case 0x50, 0x44:  // P, D
+            return .change(try change(kind == 0x50 ? .put : .delete, payload), told: told)
+        case 0x45:  // E
+            let values = try numbers(payload, 3)
+            guard values == [name.first, name.last, count], last == name.last else {
+                throw SegmentDamage("it has \(count) changes up to revision \(last), but should have \(values[2]) up to \(values[1])")
+            }
+            isOver = true
+            return nil
+        default: throw SegmentDamage("a record of kind \(kind) is not known; a newer version of Covey may read it")
+        }
+    }
+
+    private mutating func change(_ kind: ChangeRecord.Kind, _ payload: [UInt8]) throws(SegmentDamage) -> ChangeRecord {
+        guard let pair = try? KeyValue(decoding: payload), !pair.key.isEmpty else { throw SegmentDamage("a change cannot be decoded") }
+        guard pair.modRevision >= max(last, name.first), pair.modRevision <= name.last, count > 0 || pair.modRevision == name.first else {
+            throw SegmentDamage("revision \(pair.modRevision) follows \(last)")
+        }
+        last = pair.modRevision
+        count += 1
+        return ChangeRecord(kind, revision: last, pair: payload)
+    }
+
+    private func numbers(_ payload: [UInt8], _ count: Int) throws(SegmentDamage) -> [Int64] {
+        guard payload.count == 8 * count else { throw SegmentDamage("a record has \(payload.count) bytes, \(8 * count) belong there") }
+        return (0..<count).map { i in payload[8 * i..<8 * i + 8].reduce(0) { $0 << 8 | Int64($1) } }
+    }
+}

@@ -1,0 +1,124 @@
+// Decides which full backup and which changes are needed to restore a given revision or moment. It works on names and manifests
+// alone, so a plan can be shown before anything is downloaded or decrypted.
+
+import JSON
+import Primitives
+
+/// A note written beside the changes from time to time: at `moment` the cluster had no changes after `revision`.
+package struct ChangesKnown: Equatable, Sendable {
+    package var revision: Int64
+    package var moment: Moment
+
+    package init(revision: Int64, moment: Moment) {
+        self.revision = revision
+        self.moment = moment
+    }
+
+    package var text: String {
+        JSONValue.object([.init("revision", .number(revision)), .init("moment", .string("\(moment)"))]).text() + "\n"
+    }
+
+    /// Nil when the file is not such a note. Nothing is known then.
+    package init?(_ bytes: [UInt8]) {
+        // The reason does not matter, because the note is rewritten within a minute.
+        guard let json = try? JSONValue(parsing: bytes), let revision = json["revision"]?.int64,
+            let moment = json["moment"]?.string.flatMap(Moment.parse)
+        else { return nil }
+        self.init(revision: revision, moment: moment)
+    }
+}
+
+package struct RestoreChain: Equatable, Sendable {
+    package enum Wish: Equatable, Sendable {
+        /// Up to the last known change.
+        case newest
+        /// This backup, without any later changes.
+        case backup(BackupName)
+        /// Everything up to and including this revision.
+        case revision(Int64)
+        /// Everything that existed at this time.
+        case moment(Moment)
+    }
+
+    package enum Refusal: Error, Equatable, Sendable, CustomStringConvertible {
+        case noBackup
+        /// The oldest good backup is newer than the wanted point.
+        case tooOld(oldest: BackupName)
+        /// The changes end, or have a gap, before the wanted point.
+        case missing(after: Int64, Wish)
+
+        package var description: String {
+            switch self {
+            case .noBackup: "there is no backup that can be used; see: covey backup ls"
+            case .tooOld(let oldest):
+                "the oldest usable backup was taken at \(oldest.taken), revision \(oldest.revision); nothing before it can be restored"
+            case .missing(let revision, .revision(let wanted)):
+                "changes are known up to revision \(revision); \(wanted) is not among them. Ask for \(revision), or less"
+            case .missing(let revision, _):
+                "changes are known up to revision \(revision), not up to that moment. Ask for --revision \(revision)"
+            }
+        }
+    }
+
+    package var base: BackupManifest
+    /// The segments in order. They may overlap each other and the base, so each revision must be taken only once.
+    package var segments: [ChangesName]
+    package var wish: Wish
+    /// The revision after the restore; nil when only reading the changes can tell, as for a moment.
+    package var revision: Int64?
+    /// The first revision behind a gap in the changes, which cannot be restored; 0 when there is none.
+    package var unreachedFrom: Int64 = 0
+
+    /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
+    package init(
+        _ wish: Wish, manifests: [BackupManifest], segments: [ChangesName], known: ChangesKnown? = nil, acceptsUnverified: Bool = false
+    ) throws(Refusal) {
+        self.wish = wish
+        if case .backup(let name) = wish {
+            guard let manifest = manifests.first(where: { $0.name == name }) else { throw .noBackup }
+            (base, self.segments, revision) = (manifest, [], manifest.facts.revision)
+            return
+        }
+        let usable = manifests.filter { acceptsUnverified ? !$0.state.isSuspect : $0.state.isVerified }.sorted { $0.name < $1.name }
+        guard let oldest = usable.first else { throw .noBackup }
+        let before = usable.filter { manifest in
+            switch wish {
+            case .revision(let revision): manifest.facts.revision <= revision
+            // Times in names are rounded down to a second.
+            case .moment(let moment): manifest.name.taken.seconds < moment.seconds
+            case .newest, .backup: true
+            }
+        }
+        guard let base = before.last else { throw .tooOld(oldest: oldest.name) }
+        self.base = base
+        let (chain, end) = Self.chain(from: base.facts.revision, segments.filter { $0.history == base.name.history }.sorted())
+        unreachedFrom = segments.filter { $0.history == base.name.history && $0.first > end + 1 }.map(\.first).min() ?? 0
+        switch wish {
+        case .newest, .backup: (self.segments, revision) = (chain, end)
+        case .revision(let wanted):
+            guard wanted <= end else { throw .missing(after: end, wish) }
+            (self.segments, revision) = (chain.filter { $0.first <= wanted }, wanted)
+        case .moment(let moment):
+            // When no changes follow, the cluster may have been idle, or its last changes may be missing. Only a record with a
+            // later time tells which.
+            let words =
+                (chain.last.map { [$0.complete] } ?? []) + (known.map { $0.revision <= end ? [$0.moment] : [] } ?? [])
+                + usable.filter { $0.facts.revision <= end }.map(\.name.taken)
+            guard words.contains(where: { $0 >= moment }) else { throw .missing(after: end, wish) }
+            // Which changes existed by then is known only when they are read.
+            (self.segments, revision) = (chain, nil)
+        }
+    }
+
+    /// The segments that continue one another without a gap, and the revision to which they lead.
+    private static func chain(from revision: Int64, _ segments: [ChangesName]) -> ([ChangesName], Int64) {
+        var found: [ChangesName] = []
+        var end = revision
+        for segment in segments where segment.last > end {
+            guard segment.first <= end + 1 else { break }
+            found.append(segment)
+            end = segment.last
+        }
+        return (found, end)
+    }
+}

@@ -1,0 +1,70 @@
+// Decides which backups of one history are kept and which may be deleted. Everything that deletes backups asks here first.
+//
+// The newest backup of each recent hour, day and month is kept. Two are never deleted, whatever their age: the newest verified
+// backup, and the one that the changes of the last days build on.
+
+import Primitives
+
+package struct Retention: Equatable, Sendable {
+    /// For how many hours, days and months (in UTC) one backup is kept. Periods without a backup do not count.
+    package var hourly: Int
+    package var daily: Int
+    package var monthly: Int
+    /// Any moment within this time can be restored.
+    package var anyMomentSeconds: Int64
+
+    package init(hourly: Int, daily: Int, monthly: Int, anyMomentSeconds: Int64) {
+        self.hourly = hourly
+        self.daily = daily
+        self.monthly = monthly
+        self.anyMomentSeconds = anyMomentSeconds
+    }
+
+    package struct Verdict: Equatable, Sendable {
+        package var backups: [BackupName] = []
+        package var segments: [ChangesName] = []
+        /// Why nothing may be deleted, unless simply everything is still wanted.
+        package var refusal: String?
+    }
+
+    /// What may be deleted now, oldest first.
+    package func removable(_ manifests: [BackupManifest], _ segments: [ChangesName], now: Moment) -> Verdict {
+        let ascending = manifests.sorted { $0.name < $1.name }
+        guard let newestVerified = ascending.last(where: \.state.isVerified) else {
+            return Verdict(refusal: ascending.isEmpty ? nil : "no backup has been verified yet, so all are kept")
+        }
+        // Something is wrong with the cluster's data or with the target, so the earlier good backups are all there is.
+        if let suspect = ascending.last(where: \.state.isSuspect), suspect.name > newestVerified.name {
+            return Verdict(refusal: "\(suspect.name.short) is suspect, and nothing after it was verified: all are kept")
+        }
+        let good = ascending.filter { !$0.state.isSuspect }
+        var kept: Set<BackupName> = [newestVerified.name]
+        // Newer backups are about to be verified.
+        for manifest in ascending where manifest.name > newestVerified.name { kept.insert(manifest.name) }
+        for (count, form) in [(hourly, 13), (daily, 10), (monthly, 7)] { keep(count, of: good, by: form, in: &kept) }
+        let base = self.base(good, now)
+        if let base { kept.insert(base.name) }
+        return Verdict(
+            backups: ascending.map(\.name).filter { !kept.contains($0) },
+            segments: segments.sorted().filter { segment in base.map { segment.last <= $0.facts.revision } ?? false })
+    }
+
+    /// Keeps the newest backup of each of the last `count` periods, preferring verified ones. `form`: the length of the prefix of a
+    /// time that identifies its hour, day or month.
+    private func keep(_ count: Int, of manifests: [BackupManifest], by form: Int, in kept: inout Set<BackupName>) {
+        var chosen: [Substring: BackupManifest] = [:]
+        for manifest in manifests {
+            let period = manifest.name.taken.description.prefix(form)
+            if let other = chosen[period], other.state.isVerified && !manifest.state.isVerified { continue }
+            chosen[period] = manifest
+        }
+        for period in chosen.keys.sorted().suffix(count) { if let manifest = chosen[period] { kept.insert(manifest.name) } }
+    }
+
+    /// The backup on which the kept changes build: the newest verified one from before the time that must be restorable.
+    private func base(_ manifests: [BackupManifest], _ now: Moment) -> BackupManifest? {
+        let begin = Moment(nanoseconds: now.nanoseconds - anyMomentSeconds * 1_000_000_000)
+        let verified = manifests.filter(\.state.isVerified)
+        return verified.last { $0.name.taken <= begin } ?? verified.first
+    }
+}

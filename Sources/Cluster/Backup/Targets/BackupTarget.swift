@@ -1,0 +1,104 @@
+// A place that stores files by name. All calls block, so they belong on threads that may wait. Errors that may pass, such as a
+// broken connection or an overloaded store, are retried here, one piece at a time. Errors that are thrown are final.
+
+import BackupModel
+import Primitives
+
+package protocol BackupTarget: AnyObject {
+    /// The target's name and place: `offsite (s3://covey-backups/prod)`.
+    var title: String { get }
+
+    /// All files whose names begin with `prefix`, sorted by name.
+    func list(_ prefix: String) throws(TargetError) -> [StoredObject]
+
+    /// At most `count` bytes from `offset` on. Fewer bytes, or none, are returned only at the end.
+    func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8]
+
+    /// The file appears under its name only when it is complete, and then replaces an existing one.
+    func write(_ name: String) throws(TargetError) -> any TargetUpload
+
+    func remove(_ name: String) throws(TargetError)
+
+    /// Deletes what interrupted writes below `prefix` left more than a day ago.
+    func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError)
+}
+
+/// A file that is being written. `finish` or `abandon` ends it.
+package protocol TargetUpload: AnyObject {
+    func append(_ bytes: RawSpan) throws(TargetError)
+    func finish() throws(TargetError)
+    /// Gives up the file and deletes its parts, as far as the target can still be reached.
+    func abandon()
+}
+
+package struct StoredObject: Equatable, Sendable {
+    package var name: String
+    package var bytes: Int64
+
+    package init(name: String, bytes: Int64) {
+        self.name = name
+        self.bytes = bytes
+    }
+}
+
+package struct TargetError: Error, Equatable, Sendable, CustomStringConvertible {
+    package enum Kind: Equatable, Sendable {
+        /// The target does not answer, or the connection breaks again and again.
+        case unreachable
+        /// The target does not accept our credentials, or they do not allow this.
+        case refused
+        case full
+        case missing
+        /// A person has to change the target or its settings in the inventory.
+        case setup
+        case failed
+    }
+
+    package var kind: Kind
+    package var target: String
+    package var what: String
+
+    package init(_ kind: Kind, _ target: String, _ what: String) {
+        self.kind = kind
+        self.target = target
+        self.what = what
+    }
+
+    package var description: String { "target \(target): \(what)" }
+}
+
+extension BackupTarget {
+    /// The size of one piece. It is small enough to be sent again when a connection breaks.
+    package static var pieceBytes: Int { 8 << 20 }
+
+    func error(_ kind: TargetError.Kind, _ what: String) -> TargetError { TargetError(kind, title, what) }
+
+    /// Reads a small file. Throws when it is longer than `bytesMax`.
+    package func readAll(_ name: String, bytesMax: Int) throws(TargetError) -> [UInt8] {
+        let bytes = try read(name, at: 0, count: bytesMax + 1)
+        guard bytes.count <= bytesMax else { throw error(.failed, "\(name) is longer than \(bytesMax) bytes, which it should not be") }
+        return bytes
+    }
+
+    package func writeAll(_ name: String, _ bytes: [UInt8]) throws(TargetError) {
+        let upload = try write(name)
+        do throws(TargetError) {
+            try upload.append(bytes.rawSpan)
+            try upload.finish()
+        } catch {
+            upload.abandon()
+            throw error
+        }
+    }
+}
+
+package enum Targets {
+    /// Opens a target of the inventory, with the credentials on this machine.
+    package static func open(_ settings: TargetSettings) throws(TargetError) -> any BackupTarget {
+        switch settings.place {
+        case .folder(let path): return FolderTarget(path, name: settings.name)
+        case .s3: return try S3Target(settings)
+        case .sftp: return try SFTPTarget(settings)
+        }
+    }
+}

@@ -1,0 +1,251 @@
+// Stores backups in a bucket of an S3-compatible store. Files are sent in parts of 8 MiB. A part that did not arrive is sent again,
+// so a broken connection costs only seconds.
+
+import BackupModel
+import Crypto
+import Glibc
+import HTTP1
+import Linux
+import Primitives
+import TLS
+import Transport
+
+package final class S3Target: BackupTarget {
+    package let title: String
+    private let bucket: String
+    private let prefix: String
+    private let region: String
+    private let lockSeconds: Int64
+    private let credentials: S3Credentials
+    private let door: HTTPDoor
+    /// How long a request is repeated before it fails.
+    package var patienceSeconds: UInt64 = 120
+
+    package init(_ settings: TargetSettings) throws(TargetError) {
+        guard case .s3(let bucket, let prefix) = settings.place else { unreachable("\(settings.url) is a bucket") }
+        let title = "\(settings.name) (\(settings.url))"
+        self.title = title
+        self.bucket = bucket
+        self.prefix = prefix.isEmpty ? "" : prefix + "/"
+        region = settings.region
+        lockSeconds = settings.objectLockSeconds
+        credentials = try Self.credentials(settings, title)
+        let endpoint = settings.endpoint ?? "https://s3.\(settings.region).amazonaws.com"
+        guard let origin = HTTPDoor.origin(endpoint) else {
+            throw TargetError(.setup, title, "endpoint \(endpoint) is not a URL; want https://HOST or https://HOST:PORT")
+        }
+        do throws(TLSError) { door = try HTTPDoor(origin, trustedCA: settings.trustedCA) } catch {
+            throw TargetError(.setup, title, "\(error)")
+        }
+    }
+
+    private static func credentials(_ settings: TargetSettings, _ title: String) throws(TargetError) -> S3Credentials {
+        let file = try TargetCredentials.read(settings, title)
+        guard let credentials = S3Credentials(file: String(decoding: file.bytes, as: UTF8.self)) else {
+            throw TargetError(
+                .setup, title, "\(file.path) holds no credentials; want the lines aws_access_key_id = ID and aws_secret_access_key = KEY")
+        }
+        return credentials
+    }
+
+    // MARK: Looking
+
+    package func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
+        var found: [StoredObject] = []
+        var token: String?
+        repeat {
+            var request = S3Request("GET", "/\(bucket)")
+            request.query = [("list-type", "2"), ("prefix", self.prefix + prefix)]
+            if let token { request.query.append(("continuation-token", token)) }
+            let answer = try S3Answer(send(request, "list").body)
+            for object in answer.blocks("Contents") {
+                guard let key = object.first("Key"), key.hasPrefix(self.prefix), let bytes = object.first("Size").flatMap({ Int64($0) })
+                else {
+                    throw error(.failed, "the list of files cannot be understood")
+                }
+                found.append(StoredObject(name: String(key.dropFirst(self.prefix.count)), bytes: bytes))
+            }
+            token = answer.first("IsTruncated") == "true" ? answer.first("NextContinuationToken") : nil
+        } while token != nil
+        return found.sorted { $0.name < $1.name }
+    }
+
+    package func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
+        var request = S3Request("GET", path(name))
+        request.fields = [("Range", "bytes=\(offset)-\(offset + Int64(count) - 1)")]
+        let answer = try send(request, "read \(name)", accepts: [200, 206, 416])
+        // Status 416 means that the offset is at the end. Some stores ignore the range and send the whole file.
+        if answer.status == 416 { return [] }
+        return answer.status == 206 ? answer.body : Array(answer.body.dropFirst(Int(offset)).prefix(count))
+    }
+
+    // MARK: Changing
+
+    package func write(_ name: String) throws(TargetError) -> any TargetUpload { S3Upload(self, name) }
+
+    package func remove(_ name: String) throws(TargetError) {
+        _ = try send(S3Request("DELETE", path(name)), "remove \(name)", accepts: [200, 204, 404])
+    }
+
+    package func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {
+        var request = S3Request("GET", "/\(bucket)")
+        request.query = [("uploads", ""), ("prefix", self.prefix + prefix)]
+        for upload in try S3Answer(send(request, "list unfinished files").body).blocks("Upload") {
+            guard let key = upload.first("Key"), let id = upload.first("UploadId"),
+                let begun = upload.first("Initiated").flatMap(Moment.parse), begun.seconds < now.seconds - 86_400
+            else { continue }
+            try abort("/\(bucket)/\(key)", id)
+        }
+    }
+
+    fileprivate func path(_ name: String) -> String { "/\(bucket)/\(prefix)\(name)" }
+
+    fileprivate func put(_ name: String, _ bytes: [UInt8]) throws(TargetError) {
+        var request = S3Request("PUT", path(name))
+        request.fields = lockFields
+        request.body = bytes
+        _ = try send(request, "write \(name)")
+    }
+
+    fileprivate func beginParts(_ name: String) throws(TargetError) -> String {
+        var request = S3Request("POST", path(name))
+        request.query = [("uploads", "")]
+        request.fields = lockFields
+        guard let id = try S3Answer(send(request, "write \(name)").body).first("UploadId") else {
+            throw error(.failed, "the store gave no id for the upload of \(name)")
+        }
+        return id
+    }
+
+    /// Returns the store's identifier of the part.
+    fileprivate func put(_ name: String, part: Int, of id: String, _ bytes: [UInt8]) throws(TargetError) -> String {
+        var request = S3Request("PUT", path(name))
+        request.query = [("partNumber", "\(part)"), ("uploadId", id)]
+        request.body = bytes
+        let answer = try send(request, "write part \(part) of \(name)")
+        guard let tag = answer.fields["ETag"] else { throw error(.failed, "the store gave no tag for part \(part) of \(name)") }
+        return tag
+    }
+
+    fileprivate func join(_ name: String, _ id: String, _ tags: [String]) throws(TargetError) {
+        var request = S3Request("POST", path(name))
+        request.query = [("uploadId", id)]
+        let parts = tags.enumerated().map { "<Part><PartNumber>\($0 + 1)</PartNumber><ETag>\($1)</ETag></Part>" }
+        let text = "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\(parts.joined())</CompleteMultipartUpload>"
+        request.body = Array(text.utf8)
+        // The store sends status 200 before it is done, so the body has to be checked for an error.
+        let answer = try S3Answer(send(request, "finish \(name)").body)
+        if let code = answer.first("Code") { throw error(.failed, "finish \(name): \(code): \(answer.first("Message") ?? "")") }
+    }
+
+    fileprivate func abort(_ path: String, _ id: String) throws(TargetError) {
+        var request = S3Request("DELETE", path)
+        request.query = [("uploadId", id)]
+        _ = try send(request, "give up \(path)", accepts: [200, 204, 404])
+    }
+
+    private var lockFields: [(name: String, value: String)] {
+        guard lockSeconds > 0 else { return [] }
+        let until = Moment(seconds: Int64(Clock.wall() / 1_000_000_000) + lockSeconds)
+        return [("x-amz-object-lock-mode", "COMPLIANCE"), ("x-amz-object-lock-retain-until-date", "\(until)")]
+    }
+
+    // MARK: Requests
+
+    /// Repeats the request when that may help. All requests here may be sent twice.
+    private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> HTTPDoor.Answer {
+        var request = request
+        if !request.body.isEmpty, let digest = ContentMD5.text(request.body) { request.fields.append(("Content-MD5", digest)) }
+        let end = Clock.monotonic() + patienceSeconds * 1_000_000_000
+        var pause: UInt64 = 250_000_000
+        while true {
+            let now = Moment(nanoseconds: Int64(Clock.wall()))
+            let fields = request.signed(credentials, host: door.origin.authority, region: region, at: now)
+            var problem: TargetError
+            switch door.send(request.method, request.target, fields, request.body) {
+            case .failure(let reason):
+                problem = error(.unreachable, "\(what): \(reason)")
+                if case .tls = reason { throw problem }
+            case .success(let answer):
+                if accepts.contains(answer.status) { return answer }
+                problem = refusal(answer, what)
+                guard answer.status >= 500 && problem.kind != .full || [408, 429].contains(answer.status) else { throw problem }
+            }
+            guard Clock.monotonic() + pause < end else { throw problem }
+            usleep(UInt32(pause / 1000))
+            pause = min(pause * 2, 10_000_000_000)
+        }
+    }
+
+    private func refusal(_ answer: HTTPDoor.Answer, _ what: String) -> TargetError {
+        let said = S3Answer(answer.body)
+        let code = said.first("Code") ?? "status \(answer.status)"
+        let text = "\(what): \(code)" + (said.first("Message").map { ": \($0)" } ?? "")
+        switch code {
+        case "NoSuchBucket": return error(.setup, "\(text); make the bucket \(bucket), or correct its name")
+        case "RequestTimeTooSkewed": return error(.setup, "\(text); set this host's clock")
+        case "NoSuchKey": return error(.missing, text)
+        case "QuotaExceeded", "XMinioStorageFull", "EntityTooLarge", "InsufficientStorage": return error(.full, text)
+        default: break
+        }
+        switch answer.status {
+        case 301, 307, 308: return error(.setup, "\(text); the bucket is in another region: set region, or endpoint")
+        case 401, 403: return error(.refused, "\(text); the key needs GetObject, PutObject, DeleteObject and ListBucket on \(bucket)")
+        case 404: return error(.missing, text)
+        case 507: return error(.full, text)
+        case 503: return error(.unreachable, text)
+        default: return error(.failed, text)
+        }
+    }
+}
+
+/// Sends small files in one request, and others in parts.
+private final class S3Upload: TargetUpload {
+    private let target: S3Target
+    private let name: String
+    private var pending: [UInt8] = []
+    private var id: String?
+    private var tags: [String] = []
+
+    /// Stores accept no more parts than this for one file.
+    private static let partsMax = 10_000
+
+    init(_ target: S3Target, _ name: String) {
+        self.target = target
+        self.name = name
+    }
+
+    func append(_ bytes: RawSpan) throws(TargetError) {
+        var at = 0
+        while at < bytes.byteCount {
+            let count = min(S3Target.pieceBytes - pending.count, bytes.byteCount - at)
+            pending.append(bytes.extracting(at..<at + count))
+            at += count
+            if pending.count == S3Target.pieceBytes { try sendPart() }
+        }
+    }
+
+    private func sendPart() throws(TargetError) {
+        guard tags.count < Self.partsMax else {
+            throw target.error(.failed, "\(name) is larger than \(Self.partsMax * S3Target.pieceBytes >> 30) GiB")
+        }
+        if id == nil { id = try target.beginParts(name) }
+        guard let id else { return }
+        tags.append(try target.put(name, part: tags.count + 1, of: id, pending))
+        pending.removeAll(keepingCapacity: true)
+    }
+
+    func finish() throws(TargetError) {
+        guard let id else { return try target.put(name, pending) }
+        if !pending.isEmpty { try sendPart() }
+        try target.join(name, id, tags)
+        self.id = nil
+    }
+
+    func abandon() {
+        guard let id else { return }
+        self.id = nil
+        // If this fails, `removeUnfinished` deletes the parts a day later.
+        try? target.abort(target.path(name), id)
+    }
+}

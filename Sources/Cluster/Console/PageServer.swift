@@ -1,0 +1,163 @@
+// Serves the status page, and sends its content by server-sent events whenever it changes. Requests can only read. While nobody has
+// the page open (`isWatched`), nobody need collect data for it.
+//
+//     GET /              the page
+//     GET /events        what is known now, the points of the plots, and from then on each change
+//     GET /status.json   what is known now, for programs
+
+import HTTP1
+import JSON
+import Linux
+import Planner
+import Primitives
+import TLS
+import Transport
+
+// Used on the loop's thread only.
+package final class PageServer {
+    /// Further browsers have to wait for a free connection.
+    private static let connectionsMax = 64
+    /// A browser that does not read misses the states in between, and is shown the next one.
+    private static let waitingMax = 1 << 20
+    /// Proxies and browsers close connections on which nothing is sent.
+    private static let silence: UInt64 = 10_000_000_000
+
+    private let loop: EventLoop
+    private let server: GRPCServer
+    private var gate: PageGate?
+    private var listener: Listener?
+    private var viewers: [Viewer] = []
+    private var state: [UInt8]
+    private var plots: [String: [ClusterPace]] = [:]
+
+    /// `title`: of the tab, until more is known.
+    package init(_ loop: EventLoop) {
+        self.loop = loop
+        var limits = GRPCServer.Limits()
+        limits.connectionsMax = Self.connectionsMax
+        limits.bodyBytesMax = 1024
+        limits.headTimeout = 10_000_000_000
+        limits.idleTimeout = 60_000_000_000
+        limits.writeTimeout = 30_000_000_000
+        server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
+        state = Array(JSONValue.object([.init("clusters", .array([]))]).text().utf8)
+        server.router.http = { [unowned self] request, call, peer in answer(request, call, peer) }
+        loop.schedule(after: Self.silence) { [weak self] in self?.showLife() }
+    }
+
+    /// Starts to listen. `tls`: nil when only this machine can reach the page.
+    @discardableResult
+    package func listen(_ address: SocketAddress, _ rule: PageGate.Rule, tls: TLSContext? = nil) throws(SystemError) -> PageGate {
+        let listener = try Listener(
+            address, loop: loop, makeRoom: { [server] in GRPCServer.makeRoom(in: [server], for: $0) }
+        ) { [server] descriptor in server.add(descriptor, tls: tls?.makeServerSession(), httpOnly: true) }
+        let gate = PageGate(rule, port: listener.address.port, now: loop.now)
+        self.listener = listener
+        self.gate = gate
+        return gate
+    }
+
+    package func stop() {
+        listener?.stop()
+        server.closeAll()
+    }
+
+    /// Whether anybody has the page open.
+    package var isWatched: Bool { !viewers.isEmpty }
+
+    // MARK: What is shown
+
+    package func show(_ clusters: [PageDocument]) {
+        let text = Array(JSONValue.object([.init("clusters", .array(clusters.map(\.json)))]).text().utf8)
+        guard text != state else { return }
+        state = text
+        for viewer in viewers { send("state", state, viewer) }
+    }
+
+    /// Shows the plots of the last hours. `points`: oldest first.
+    package func show(plots points: [ClusterPace], of cluster: String) {
+        plots[cluster] = points
+        for viewer in viewers { send("plots", plotsText(cluster, points), viewer) }
+    }
+
+    package func add(_ point: ClusterPace, to cluster: String) {
+        plots[cluster, default: []].append(point)
+        if let count = plots[cluster]?.count, count > PaceFile.pointsShown { plots[cluster]?.removeFirst(count - PaceFile.pointsShown) }
+        for viewer in viewers { send("point", plotsText(cluster, [point]), viewer) }
+    }
+
+    /// Sends the points column by column, which takes a few kilobytes instead of a hundred.
+    private func plotsText(_ cluster: String, _ points: [ClusterPace]) -> [UInt8] {
+        func column(_ name: String, _ value: (ClusterPace) -> Float) -> JSONValue.Member {
+            // Three digits are more exact than a pixel.
+            .init(name, .array(points.map { .number(PageDocument.short(Double(value($0)))) }))
+        }
+        let json = JSONValue.object([
+            .init("cluster", .string(cluster)), .init("time", .array(points.map { .number($0.time) })),
+            column("writes", \.writes), column("reads", \.reads), column("writeTime", \.writeTime), column("syncTime", \.syncTime),
+            column("storeBytes", \.storeBytes), column("leaderChanges", \.leaderChanges),
+        ])
+        return Array(json.text().utf8)
+    }
+
+    // MARK: Answers
+
+    private final class Viewer: CallObserver {
+        let call: Call
+        private let left: (Viewer) -> Void
+
+        init(_ call: Call, _ left: @escaping (Viewer) -> Void) {
+            self.call = call
+            self.left = left
+        }
+
+        func cancelled(_ call: Call) { left(self) }
+    }
+
+    private func answer(_ request: HTTPRequest, _ call: Call, _ peer: PeerIdentity) {
+        guard let gate else { return }
+        switch gate.judge(request, peer, now: loop.now) {
+        case .refused(let status, let reason): return refuse(call, status, reason)
+        case .welcome(let cookie):
+            let headers = PageText.common + [(name: "Location", value: "/"), (name: "Set-Cookie", value: cookie)]
+            return server.respond(call, status: 303, headers: headers, body: [])
+        case .enter: break
+        }
+        guard request.method == "GET" || request.method == "HEAD" else { return refuse(call, 405, "this page can only be read") }
+        switch request.path {
+        case "/": server.respond(call, status: 200, headers: PageText.common + PageText.headers, body: PageText.html)
+        case "/status.json":
+            server.respond(call, status: 200, headers: PageText.common + [(name: "Content-Type", value: "application/json")], body: state)
+        case "/events" where request.method == "GET": follow(call)
+        // The link was opened before, by this same browser.
+        case PageGate.linkPath: server.respond(call, status: 303, headers: PageText.common + [(name: "Location", value: "/")], body: [])
+        default: refuse(call, 404, "the pages here are /, /events and /status.json")
+        }
+    }
+
+    private func refuse(_ call: Call, _ status: Int, _ reason: String) {
+        let headers = PageText.common + [(name: "Content-Type", value: "text/plain; charset=utf-8")]
+        server.respond(call, status: status, headers: headers, body: Array((reason + "\n").utf8))
+    }
+
+    private func follow(_ call: Call) {
+        let viewer = Viewer(call) { [weak self] gone in self?.viewers.removeAll { $0 === gone } }
+        server.startEndless(
+            call, status: 200, headers: PageText.common + [(name: "Content-Type", value: "text/event-stream; charset=utf-8")])
+        server.observe(call, viewer)
+        viewers.append(viewer)
+        send("state", state, viewer)
+        for (cluster, points) in plots.sorted(by: { $0.key < $1.key }) { send("plots", plotsText(cluster, points), viewer) }
+    }
+
+    /// The compact JSON contains no line breaks, so it fits into one line.
+    private func send(_ event: String, _ data: [UInt8], _ viewer: Viewer) {
+        guard server.queuedBytes(viewer.call) < Self.waitingMax else { return }
+        server.sendPiece(viewer.call, Array("event: \(event)\ndata: ".utf8) + data + [0x0a, 0x0a])
+    }
+
+    private func showLife() {
+        for viewer in viewers { server.sendPiece(viewer.call, Array("event: alive\ndata: {}\n\n".utf8)) }
+        loop.schedule(after: Self.silence) { [weak self] in self?.showLife() }
+    }
+}

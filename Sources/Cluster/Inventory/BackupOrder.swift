@@ -1,0 +1,74 @@
+// The backup settings of an inventory: where backups go, when they are taken, who can open them, and how long they are kept.
+
+import BackupModel
+import CLI
+
+package struct BackupOrder: Sendable, Equatable {
+    package var targets: [TargetSettings]
+    /// The keys (`age1...`) to which backups are sealed. Without any, everybody who can read the target can read the backups.
+    package var recipients: [String]
+    package var schedule: Schedule
+    /// The time between two files with changes; 0 when changes are not sent.
+    package var changesSeconds: Int64
+    package var rateBytesMax: Int64
+    package var retention: Retention
+
+    /// Nil when no target is configured. The schema has checked every value.
+    init?(_ spec: Resolved) {
+        targets = (spec.find("backup.targets")?.members ?? []).compactMap { TargetSettings(name: $0.name, $0.value) }
+        guard !targets.isEmpty, let schedule = try? Schedule(spec.text("backup.schedule")) else { return nil }
+        self.schedule = schedule
+        recipients = spec.texts("backup.encryptTo")
+        changesSeconds = spec.integer("backup.changes") / GoDuration.second
+        rateBytesMax = spec.integer("backup.rate")
+        retention = Retention(
+            hourly: Int(spec.integer("backup.retention.hourly")), daily: Int(spec.integer("backup.retention.daily")),
+            monthly: Int(spec.integer("backup.retention.monthly")),
+            anyMomentSeconds: spec.integer("backup.retention.anyMoment") / GoDuration.second)
+    }
+}
+
+extension TargetSettings {
+    fileprivate init?(name: String, _ value: Resolved) {
+        guard let place = Self.place(value.text("url")) else { return nil }
+        self.init(name: name, place: place)
+        endpoint = value.textIfAny("endpoint")
+        region = value.text("region")
+        trustedCA = value.textIfAny("trustedCA")
+        objectLockSeconds = value.integer("objectLock") / GoDuration.second
+        credentials = value.textIfAny("credentials")
+    }
+}
+
+extension Inventory {
+    func backupChecks() -> [Problem] {
+        let path = "spec.backup"
+        func isGiven(_ key: String) -> Place? { resolved.find("\(path).\(key)")?.place }
+        guard let backup else {
+            return ["encryptTo", "schedule", "changes", "rate"].compactMap { key in
+                isGiven(key).map {
+                    Problem(.warning, at: $0, "\(path).\(key)", "has no effect: there is no target", remedy: "add one: spec.backup.targets")
+                }
+            }
+        }
+        var found: [Problem] = []
+        if backup.recipients.isEmpty, let place = isGiven("targets") {
+            found.append(
+                Problem(
+                    .warning, at: place, "\(path).targets", "backups are not encrypted: anybody who can read a target can read the cluster",
+                    remedy: "add public keys: spec.backup.encryptTo"))
+        }
+        if backup.changesSeconds == 0 && resolved.integer("\(path).changes") > 0, let place = isGiven("changes") {
+            found.append(Problem(at: place, "\(path).changes", "is less than a second", remedy: "at least 1s, or 0s for never"))
+        }
+        for target in backup.targets {
+            if case .s3 = target.place { continue }
+            for key in ["endpoint", "region", "trustedCA", "objectLock"] {
+                guard let place = isGiven("targets.\(target.name).\(key)") else { continue }
+                found.append(
+                    Problem(at: place, "\(path).targets.\(target.name).\(key)", "goes with a bucket (s3://) only", remedy: "leave it out"))
+            }
+        }
+        return found
+    }
+}

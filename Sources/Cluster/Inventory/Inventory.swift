@@ -1,0 +1,326 @@
+// Describes what a cluster should be: hosts, ports, sizes, times, certificates. People write it as YAML. Here it is a checked value
+// in which every key has its value. The smallest inventory has a name and three hosts:
+//
+//     metadata: {name: main}
+//     spec:
+//       hosts:
+//         kv1: 10.0.0.11
+//         kv2: 10.0.0.12
+//         kv3: 10.0.0.13
+//
+// An inventory contains no secrets, so it can be kept in version control and shown to anyone.
+
+import Formats
+import Primitives
+
+package struct Inventory: Sendable, Equatable {
+    package enum Supervisor: String, Sendable { case systemd, processes }
+
+    /// The program that the members run.
+    package enum Engine: Sendable, Equatable {
+        case covey
+        /// Upstream's etcd, with the path of its program.
+        case etcd(String)
+
+        package var program: String? { if case .etcd(let path) = self { path } else { nil } }
+    }
+
+    package struct Host: Sendable, Equatable {
+        package enum Role: String, Sendable { case voter, spare }
+
+        package var name: String
+        package var address: String
+        package var zone: String?
+        package var role: Role
+        package var clientPort: Int
+        package var peerPort: Int
+        package var metricsPort: Int
+        /// Of a member somebody else has set up, as written; see `foreignUnit`.
+        package var unit: String?
+        package var place: Place
+
+        /// Services that run more than this member: static pods, k0s, containers. Such a member is watched, and never stopped.
+        package static let sharedUnits: Set<String> = [
+            "containerd.service", "crio.service", "docker.service", "k0scontroller.service", "kubelet.service", "rke2-server.service",
+        ]
+        package var isOnlyWatched: Bool { unit.map(Self.sharedUnits.contains) ?? false }
+
+        /// The same for all hosts of a cluster.
+        package var clientsUseTLS = true
+        package var peersUseTLS = true
+
+        package var clientURL: String { url(clientsUseTLS, clientPort) }
+        package var peerURL: String { url(peersUseTLS, peerPort) }
+        private func url(_ isTLS: Bool, _ port: Int) -> String { "\(isTLS ? "https" : "http")://\(AddressText.inURL(address)):\(port)" }
+
+        /// Describes a host that is no longer in any inventory by what a ledger or a member list says about it.
+        package init(name: String, address: String, clientPort: Int, peerPort: Int) {
+            self.name = name
+            self.address = address
+            role = .spare
+            self.clientPort = clientPort
+            self.peerPort = peerPort
+            metricsPort = 0
+            place = Place(line: 1, column: 1)
+        }
+    }
+
+    /// The program that members run, and how to check that it is genuine.
+    package struct Artifact: Sendable, Equatable {
+        /// The file on the operator's machine; nil when each host uses its own package.
+        package var file: String?
+        package var sha256: String?
+        package var signer: String?
+        /// Public keys by name: `ed25519:...`.
+        package var keys: [String: String] = [:]
+        package var allowsUnsigned = false
+
+        package init() {}
+    }
+
+    package enum Compaction: Sendable, Equatable {
+        case off
+        /// Nanoseconds.
+        case periodic(Int64)
+        case revisions(Int64)
+    }
+
+    /// Who asked for which keys.
+    package struct AccessLog: Sendable, Equatable {
+        package var calls: String
+        /// Comma separated; nil: all keys.
+        package var prefixes: String?
+        package var isJournal: Bool
+    }
+
+    package struct Authority: Sendable, Equatable {
+        /// The lifetime in nanoseconds, like all durations here.
+        package var lifetime: Int64
+        /// The hosts that issue certificates in its name, in the order in which they are asked.
+        package var holders: [String] = []
+        /// The certificate and key of an external authority, on the operator's machine.
+        package var files: Files?
+        /// The folder on each host where somebody else puts the finished certificates.
+        package var leaves: String?
+        /// This side speaks without TLS, so there is no authority, and nobody is known by a certificate.
+        package var isNone = false
+
+        package struct Files: Sendable, Equatable {
+            package var certificate: String
+            package var key: String
+        }
+    }
+
+    package var name: String
+    /// The generation written in the file; zero when the ledger counts instead.
+    package var generation: Int64
+    package var supervisor: Supervisor
+    package var engine: Engine
+    /// The required version; nil for any.
+    package var version: String?
+    package var artifact: Artifact
+    /// Nil: nothing is recorded.
+    package var accessLog: AccessLog?
+    /// By name.
+    package var hosts: [Host]
+    /// Nil when each host listens on its own address.
+    package var listenAddress: String?
+    package var dataDirectory: String
+    package var walDirectory: String?
+    package var quotaBytes: Int64
+    /// The longest time for a sync that still counts as healthy.
+    package var syncTimeMax: Int64
+    package var heartbeat: Int64
+    package var election: Int64
+    package var compaction: Compaction
+    package var snapshotEntries: Int64
+    package var preVote: Bool
+    package var requestBytesMax: Int64
+    package var transactionOperationsMax: Int64
+    package var corruptionCheck: Int64
+    /// Nil for the server's default.
+    package var watchProgress: Int64?
+    /// Nil for the server's choice.
+    package var loops: Int64?
+    package var memoryMinBytes: Int64
+    package var memoryMaxBytes: Int64?
+    package var openFilesMax: Int64
+    package var peerCA: Authority
+    package var clientCA: Authority
+    package var leafLifetime: Int64
+    package var renewAt: Double
+    package var extraNames: [String: [String]]
+    package var minimumTLS: String
+    package var logLevel: String
+    package var logFormat: String
+    package var minimumTolerance: Int
+    /// How long there must have been no unrequested election before members may change, in nanoseconds.
+    package var quietTime: Int64
+    package var movesLeaderOffSlowDisk: Bool
+    package var hooks: Hooks
+    /// Nil: there are no backups, and every status says so.
+    package var backup: BackupOrder?
+
+    /// All settings with their defaults and places, from which keys are explained.
+    package let resolved: Resolved
+    package let digest: InventoryDigest
+
+    /// Upstream's program, when the hosts use an installed one.
+    package var installedProgram: String? { artifact.file == nil ? engine.program : nil }
+
+    /// The service that runs this host's member and that somebody else has written: nothing is rendered for it. Nil: one of ours.
+    package func foreignUnit(of host: String) -> String? {
+        engine.program == nil ? nil : hosts.first { $0.name == host }?.unit
+    }
+
+    package var voters: [Host] { hosts.filter { $0.role == .voter } }
+    package var quorum: Int { voters.count / 2 + 1 }
+    /// How many voters may fail.
+    package var tolerance: Int { voters.count - quorum }
+}
+
+/// Identifies an inventory by its meaning: files that differ only in order, comments or spelt-out defaults have the same digest.
+package struct InventoryDigest: Sendable, Hashable, CustomStringConvertible {
+    /// 64 hexadecimal digits.
+    package var hex: String
+
+    package init(hex: String) { self.hex = hex }
+    package var description: String { hex }
+    /// A short form that people can compare.
+    package var short: String { String(hex.prefix(12)) }
+}
+
+extension Inventory {
+    package struct Reading: Sendable {
+        /// Nil when the file has errors.
+        package var inventory: Inventory?
+        /// The problems in the order of the lines.
+        package var problems: [Problem]
+
+        package var errors: [Problem] { problems.filter { $0.severity == .error } }
+        package var warnings: [Problem] { problems.filter { $0.severity == .warning } }
+    }
+
+    /// Validates a whole file. `root` is nil for an empty one.
+    package static func read(_ root: SourceNode?) -> Reading {
+        let start = Place(line: 1, column: 1)
+        var resolver = Resolver()
+        let resolved = resolver.resolve(root, .record(Schema.root), at: "", place: start)
+        var problems = resolver.problems
+        var inventory: Inventory?
+        if !problems.contains(where: { $0.severity == .error }) {
+            let typed = Inventory(resolved)
+            problems += typed.crossChecks()
+            if !problems.contains(where: { $0.severity == .error }) { inventory = typed }
+        }
+        return Reading(inventory: inventory, problems: problems.sorted { $0.place < $1.place })
+    }
+
+    private init(_ resolved: Resolved) {
+        guard let spec = resolved.find("spec") else { unreachable("the schema requires spec") }
+        name = resolved.text("metadata.name")
+        generation = resolved.integer("metadata.generation")
+        supervisor = spec.choice("supervisor")
+        engine =
+            spec.text("server.engine") == "etcd"
+            ? .etcd(spec.textIfAny("server.program") ?? "/usr/bin/etcd") : .covey
+        version = spec.textIfAny("server.version")
+        artifact = Artifact(spec)
+        accessLog = spec.textIfAny("server.accessLog").map { calls in
+            AccessLog(
+                calls: calls, prefixes: spec.textIfAny("server.accessLogPrefixes"),
+                isJournal: spec.textIfAny("server.accessLogTo") == "journal")
+        }
+        hosts = (spec.find("hosts")?.members ?? []).map { Host($0, spec) }
+        listenAddress = spec.textIfAny("network.listen")
+        dataDirectory = spec.textIfAny("storage.dataDir") ?? "/var/lib/covey/\(resolved.text("metadata.name"))"
+        walDirectory = spec.textIfAny("storage.walDir")
+        quotaBytes = spec.integer("storage.quota")
+        syncTimeMax = spec.integer("storage.maxFsyncP99")
+        heartbeat = spec.integer("tuning.heartbeat")
+        election = spec.integer("tuning.election")
+        compaction = Compaction(
+            mode: spec.text("tuning.autoCompaction.mode"), spec.text("tuning.autoCompaction.retention"))
+        snapshotEntries = spec.integer("tuning.snapshotEntries")
+        preVote = spec.flag("tuning.preVote")
+        requestBytesMax = spec.integer("tuning.requestMax")
+        transactionOperationsMax = spec.integer("tuning.transactionMax")
+        corruptionCheck = spec.integer("tuning.corruptionCheck")
+        watchProgress = spec.integerIfAny("tuning.watchProgress")
+        loops = spec.integerIfAny("tuning.loops")
+        memoryMinBytes = spec.integer("limits.memoryMin")
+        memoryMaxBytes = spec.integerIfAny("limits.memoryMax")
+        openFilesMax = spec.integer("limits.openFiles")
+        peerCA = Authority(spec, "tls.peerCA")
+        clientCA = Authority(spec, "tls.clientCA")
+        leafLifetime = spec.integer("tls.leaf.lifetime")
+        renewAt = spec.fraction("tls.leaf.renewAt")
+        extraNames = Dictionary(
+            uniqueKeysWithValues: (spec.find("tls.leaf.extraSANs")?.members ?? []).map { ($0.name, $0.value.texts("")) })
+        minimumTLS = spec.text("tls.minVersion")
+        logLevel = spec.text("log.level")
+        logFormat = spec.text("log.format")
+        minimumTolerance = Int(spec.integer("policy.minTolerance"))
+        quietTime = spec.integer("policy.quietTime")
+        movesLeaderOffSlowDisk = spec.flag("policy.leaderOffSlowDisk")
+        hooks = Hooks(spec)
+        backup = BackupOrder(spec)
+        self.resolved = resolved
+        digest = Canonical.digest(resolved)
+    }
+}
+
+extension Inventory.Host {
+    fileprivate init(_ member: Resolved.Member, _ spec: Resolved) {
+        func port(_ name: String) -> Int {
+            Int(member.value.integerIfAny(name) ?? spec.integer("network.\(name)"))
+        }
+        name = member.name
+        address = member.value.text("address")
+        zone = member.value.textIfAny("zone")
+        role = member.value.choice("role")
+        clientPort = port("client")
+        peerPort = port("peer")
+        metricsPort = port("metrics")
+        unit = member.value.textIfAny("unit")
+        clientsUseTLS = spec.text("tls.clientCA.mode") != "none"
+        peersUseTLS = spec.text("tls.peerCA.mode") != "none"
+        place = member.value.place ?? Place(line: 1, column: 1)
+    }
+}
+
+extension Inventory.Artifact {
+    fileprivate init(_ spec: Resolved) {
+        file = spec.textIfAny("server.artifact.file")
+        sha256 = spec.textIfAny("server.artifact.sha256")
+        signer = spec.textIfAny("server.artifact.signer")
+        keys = Dictionary(
+            uniqueKeysWithValues: (spec.find("server.artifact.keys")?.members ?? []).map { ($0.name, $0.value.shown) })
+        allowsUnsigned = spec.flag("server.artifact.allowUnsigned")
+    }
+}
+
+extension Inventory.Authority {
+    fileprivate init(_ spec: Resolved, _ path: String) {
+        lifetime = spec.integer(path + ".lifetime")
+        holders = spec.texts(path + ".key.holders")
+        // If one of the two is missing, the cross checks report it.
+        if spec.text(path + ".mode") == "files" {
+            files = Files(
+                certificate: spec.textIfAny(path + ".certificate") ?? "", key: spec.textIfAny(path + ".key.file") ?? "")
+        }
+        if spec.text(path + ".mode") == "leaves" { leaves = spec.textIfAny(path + ".folder") ?? "" }
+        isNone = spec.text(path + ".mode") == "none"
+    }
+}
+
+extension Inventory.Compaction {
+    /// The cross checks report a retention that does not fit its mode, because they know its place.
+    fileprivate init(mode: String, _ retention: String) {
+        switch mode {
+        case "periodic": self = .periodic(DurationText.parse(retention) ?? 0)
+        case "revision": self = .revisions(Int64(retention) ?? 0)
+        default: self = .off
+        }
+    }
+}

@@ -1,0 +1,92 @@
+// Renders the files that one host needs for one cluster: the server's configuration, and the drop-ins for the shared units. It
+// renders no secrets; certificates and keys are written by whoever issues them.
+
+package struct RenderedFile: Sendable, Equatable {
+    /// The absolute path on the host.
+    package var path: String
+    package var text: String
+
+    package init(path: String, text: String) {
+        self.path = path
+        self.text = text
+    }
+}
+
+package enum HostFiles {
+    package static func configurationFolder(_ cluster: String) -> String { "/etc/covey/\(cluster)" }
+
+    package static func folders(_ inventory: Inventory, admission: String? = nil) -> MemberFolders {
+        MemberFolders(
+            data: inventory.dataDirectory, wal: inventory.walDirectory,
+            tls: configurationFolder(inventory.name) + "/tls", admission: admission, promises: promises(inventory.name),
+            accessLog: accessLog(inventory.name))
+    }
+
+    /// In the unit's LogsDirectory.
+    package static func accessLog(_ cluster: String) -> String { "/var/log/covey/\(cluster)/access.log" }
+
+    /// In a folder of the unit's own, beside all data: whoever puts back an old copy of that does not put back this.
+    package static func promises(_ cluster: String) -> String { "/var/lib/covey-promises/\(cluster)/promises" }
+
+    /// `program`: the link to the program, on hosts with version slots. `admission`: the list of clients that are admitted while
+    /// the cluster is being made. `own`: settings of this host alone.
+    package static func all(
+        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, program: String? = nil, admission: String? = nil,
+        hasRevocations: Bool = false, own: [OwnSetting] = [], names: UpstreamNames = .experimental
+    ) -> [RenderedFile] {
+        var places = folders(inventory, admission: admission)
+        if hasRevocations { places.revocations = configurationFolder(inventory.name) }
+        var settings = ServerSettings(inventory, host, identity, places, names: names)
+        settings.own = own
+        var files = [
+            RenderedFile(
+                path: configurationFolder(inventory.name) + "/server.yaml",
+                text: note(inventory) + settings.configurationFile),
+            dropIn(inventory, program: program),
+        ]
+        if !ownFolders(inventory).isEmpty {
+            let lines = ownFolders(inventory).map { "d \($0) 0700 covey covey -\n" }.joined()
+            files.append(
+                RenderedFile(path: "/etc/tmpfiles.d/covey-\(inventory.name).conf", text: note(inventory) + lines))
+        }
+        return files
+    }
+
+    private static func places(_ inventory: Inventory) -> [String] {
+        [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
+    }
+
+    /// The default folder is the unit's StateDirectory. Any other must be created, and the unit needs permission to use it.
+    private static func ownFolders(_ inventory: Inventory) -> [String] {
+        places(inventory).filter { $0 != "/var/lib/covey/\(inventory.name)" }
+    }
+
+    private static func note(_ inventory: Inventory) -> String {
+        "# Rendered from the inventory of cluster \(inventory.name), digest \(inventory.digest.short). Changes here are lost.\n"
+    }
+
+    package static func dropIn(_ inventory: Inventory, program: String?) -> RenderedFile {
+        RenderedFile(
+            path: "/etc/systemd/system/covey-server@\(inventory.name).service.d/50-inventory.conf",
+            text: note(inventory) + dropInText(inventory, program: program))
+    }
+
+    private static func dropInText(_ inventory: Inventory, program: String?) -> String {
+        var out = "[Unit]\n"
+        let places = places(inventory)
+        // If the disk were not mounted, the member would begin with an empty folder on another disk.
+        out += "RequiresMountsFor=\(places.joined(separator: " "))\n"
+        out += "\n[Service]\n"
+        let others = ownFolders(inventory)
+        if !others.isEmpty { out += "ReadWritePaths=\(others.joined(separator: " "))\n" }
+        out += "MemoryMin=\(inventory.memoryMinBytes)\n"
+        if let upstream = inventory.engine.program {
+            // The first line removes the unit's own command. etcd reports when it is ready, but does not use the watchdog.
+            out += "ExecStart=\nExecStart=\(program ?? upstream) --config-file=/etc/covey/%i/server.yaml\nWatchdogSec=0\n"
+        } else if let program {
+            out += "ExecStart=\nExecStart=\(program) server --config-file=/etc/covey/%i/server.yaml\n"
+        }
+        if let most = inventory.memoryMaxBytes { out += "MemoryMax=\(most)\n" }
+        return out + "LimitNOFILE=\(inventory.openFilesMax)\n"
+    }
+}

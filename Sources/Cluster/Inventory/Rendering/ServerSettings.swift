@@ -1,0 +1,305 @@
+// Derives the settings of one member's server from the inventory: one ordered list of flags and values. It is written as
+// command-line arguments for local clusters and as a configuration file for units.
+
+import CLI
+import Primitives
+
+/// The facts about a member that come from the ledger, not from the inventory.
+package struct MemberIdentity: Sendable, Equatable {
+    package enum State: String, Sendable, Equatable { case new, existing }
+
+    /// `new` only while the cluster is being created.
+    package var state: State
+    /// A random text, which is new for each bootstrap and restore. Only the members of a new cluster use it.
+    package var token: String
+    /// The members' names and peer URLs, according to the ledger.
+    package var members: [(name: String, peerURL: String)]
+    /// The ids of the cluster and of this member in hexadecimal; empty until they are known. A server refuses to start with other
+    /// data.
+    package var clusterID = ""
+    package var memberID = ""
+
+    package init(
+        state: State, token: String, members: [(name: String, peerURL: String)], clusterID: String = "", memberID: String = ""
+    ) {
+        self.state = state
+        self.token = token
+        self.members = members
+        self.clusterID = clusterID
+        self.memberID = memberID
+    }
+
+    /// The identity of members of an existing cluster, as far as the inventory alone can tell. It never creates a cluster.
+    package static func existing(_ inventory: Inventory) -> MemberIdentity {
+        MemberIdentity(state: .existing, token: "", members: inventory.voters.map { ($0.name, $0.peerURL) })
+    }
+
+    package static func == (a: MemberIdentity, b: MemberIdentity) -> Bool {
+        (a.state, a.token, a.initialCluster, a.clusterID, a.memberID) == (b.state, b.token, b.initialCluster, b.clusterID, b.memberID)
+    }
+
+    package var initialCluster: String {
+        members.sorted { $0.name < $1.name }.map { "\($0.name)=\($0.peerURL)" }.joined(separator: ",")
+    }
+}
+
+/// The folders of one member.
+package struct MemberFolders: Sendable, Equatable {
+    package var data: String
+    package var wal: String?
+    /// The folder with the certificates. `CertificateFiles` has the names of the files.
+    package var tls: String
+    /// The file that lists who is admitted while the cluster is being created; nil to admit everybody.
+    package var admission: String?
+    /// The folder in which an agent keeps the lists of revoked certificates; nil without an agent.
+    package var revocations: String?
+    /// The file that records what the member has acknowledged; nil for none. It must not be in the data folder.
+    package var promises: String?
+    /// Who asked for which keys, where the inventory wants that in a file.
+    package var accessLog: String?
+
+    package init(
+        data: String, wal: String? = nil, tls: String, admission: String? = nil, revocations: String? = nil, promises: String? = nil,
+        accessLog: String? = nil
+    ) {
+        self.promises = promises
+        self.accessLog = accessLog
+        self.data = data
+        self.wal = wal
+        self.tls = tls
+        self.admission = admission
+        self.revocations = revocations
+    }
+}
+
+/// The names of certificate files in a member's TLS folder.
+package enum CertificateFiles {
+    package static let clientCA = "client-ca.crt"
+    package static let peerCA = "peer-ca.crt"
+    package static let server = "server.crt"
+    package static let serverKey = "server.key"
+    package static let peer = "peer.crt"
+    package static let peerKey = "peer.key"
+    /// These are in a different folder, so that they remain when certificates are renewed.
+    package static let revokedClients = "revoked-clients.crl"
+    package static let revokedPeers = "revoked-peers.crl"
+}
+
+/// How upstream's server calls the newer ones of its settings.
+package enum UpstreamNames: Sendable {
+    /// `experimental-corrupt-check-time`, in 3.4 and 3.5.
+    case experimental
+    /// `corrupt-check-time`, from 3.6 on.
+    case settled
+}
+
+package struct ServerSettings: Sendable, Equatable {
+    package struct Entry: Sendable, Equatable {
+        /// The name of the flag, without dashes.
+        package var flag: String
+        package var value: Value
+    }
+
+    package enum Value: Sendable, Equatable {
+        case text(String)
+        case number(Int64)
+        case bool(Bool)
+        /// Nanoseconds.
+        case duration(Int64)
+        case list([String])
+
+        /// The value as on a command line.
+        var text: String {
+            switch self {
+            case .duration(let nanoseconds): GoDuration.format(nanoseconds)
+            case .list(let words): words.joined(separator: ",")
+            case .text(let text): text
+            case .number(let number): String(number)
+            case .bool(let value): value ? "true" : "false"
+            }
+        }
+    }
+
+    package var entries: [Entry] = []
+    /// Settings of this host alone. Each replaces an entry with the same name.
+    package var own: [OwnSetting] = []
+
+    /// `names`: for upstream's server.
+    package init(
+        _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ folders: MemberFolders,
+        names: UpstreamNames = .experimental
+    ) {
+        let listen = AddressText.inURL(inventory.listenAddress ?? listenable(host.address))
+        set("name", host.name)
+        set("data-dir", folders.data)
+        if let wal = folders.wal { set("wal-dir", wal) }
+        if let file = folders.promises { set("promise-file", file) }
+        if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
+        if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
+        set("listen-client-urls", "\(host.clientsUseTLS ? "https" : "http")://\(listen):\(host.clientPort)")
+        set("advertise-client-urls", host.clientURL)
+        set("listen-peer-urls", "\(host.peersUseTLS ? "https" : "http")://\(listen):\(host.peerPort)")
+        set("initial-advertise-peer-urls", host.peerURL)
+        set("listen-metrics-urls", "http://127.0.0.1:\(host.metricsPort)")
+        set("initial-cluster", identity.initialCluster)
+        set("initial-cluster-state", identity.state.rawValue)
+        if !identity.token.isEmpty { set("initial-cluster-token", identity.token) }
+        set("strict-reconfig-check", true)
+        tuning(inventory)
+        security(inventory, folders.tls)
+        if let folder = folders.revocations {
+            if host.clientsUseTLS { set("client-crl-file", "\(folder)/\(CertificateFiles.revokedClients)") }
+            if host.peersUseTLS { set("peer-crl-file", "\(folder)/\(CertificateFiles.revokedPeers)") }
+        }
+        if let file = folders.admission, identity.state == .new { set("client-admission-file", file) }
+        set("log-level", inventory.logLevel)
+        set("log-format", inventory.logFormat)
+        // Under systemd the log goes directly to the journal, with its fields, and otherwise to standard error.
+        entries.append(Entry(flag: "log-outputs", value: .list(["default"])))
+        if inventory.engine.program != nil {
+            speakUpstream(names)
+        } else if let log = inventory.accessLog {
+            accesses(log, folders.accessLog)
+        }
+    }
+
+    /// Reduces the flags to those that etcd knows. For 3.4 and 3.5 newer names become the older ones, and unknown flags are dropped.
+    /// The checks of the inventory tell the user about those.
+    private mutating func speakUpstream(_ names: UpstreamNames) {
+        entries = entries.compactMap { entry in
+            switch entry.flag {
+            // etcd's configuration file has no setting for lists of revoked certificates, and flags are ignored when there is a
+            // file.
+            case "client-admission-file", "client-crl-file", "peer-crl-file", "expected-cluster-id", "expected-member-id", "promise-file",
+                "loops":
+                nil
+            case _ where names == .settled: entry
+            case "tls-min-version", "log-format": nil
+            case "feature-gates": Entry(flag: "experimental-initial-corrupt-check", value: .bool(true))
+            case "corrupt-check-time", "watch-progress-notify-interval": Entry(flag: "experimental-" + entry.flag, value: entry.value)
+            default: entry
+            }
+        }
+        // The other logger of 3.4 knows neither levels nor outputs.
+        set("logger", "zap")
+        // With a configuration file, 3.4 disables the gateway unless it is requested.
+        set("enable-grpc-gateway", true)
+    }
+
+    private mutating func accesses(_ log: Inventory.AccessLog, _ file: String?) {
+        set("access-log", log.isJournal ? "systemd/journal" : file ?? "systemd/journal")
+        set("access-log-calls", log.calls)
+        if let prefixes = log.prefixes { set("access-log-prefixes", prefixes) }
+    }
+
+    private mutating func tuning(_ inventory: Inventory) {
+        set("quota-backend-bytes", inventory.quotaBytes)
+        set("heartbeat-interval", inventory.heartbeat / GoDuration.millisecond)
+        set("election-timeout", inventory.election / GoDuration.millisecond)
+        set("pre-vote", inventory.preVote)
+        set("snapshot-count", inventory.snapshotEntries)
+        set("max-request-bytes", inventory.requestBytesMax)
+        set("max-txn-ops", inventory.transactionOperationsMax)
+        switch inventory.compaction {
+        case .off: set("auto-compaction-retention", "0")
+        case .periodic(let age):
+            set("auto-compaction-mode", "periodic")
+            set("auto-compaction-retention", GoDuration.format(age))
+        case .revisions(let count):
+            set("auto-compaction-mode", "revision")
+            set("auto-compaction-retention", String(count))
+        }
+        if let loops = inventory.loops { set("loops", loops) }
+        if let interval = inventory.watchProgress {
+            entries.append(Entry(flag: "watch-progress-notify-interval", value: .duration(interval)))
+        }
+        if inventory.corruptionCheck > 0 {
+            set("feature-gates", "InitialCorruptCheck=true")
+            entries.append(Entry(flag: "corrupt-check-time", value: .duration(inventory.corruptionCheck)))
+        }
+    }
+
+    private mutating func security(_ inventory: Inventory, _ folder: String) {
+        if !inventory.clientCA.isNone {
+            set("cert-file", "\(folder)/\(CertificateFiles.server)")
+            set("key-file", "\(folder)/\(CertificateFiles.serverKey)")
+            set("client-cert-auth", true)
+            set("trusted-ca-file", "\(folder)/\(CertificateFiles.clientCA)")
+        }
+        if !inventory.peerCA.isNone {
+            set("peer-cert-file", "\(folder)/\(CertificateFiles.peer)")
+            set("peer-key-file", "\(folder)/\(CertificateFiles.peerKey)")
+            set("peer-client-cert-auth", true)
+            set("peer-trusted-ca-file", "\(folder)/\(CertificateFiles.peerCA)")
+        }
+        set("tls-min-version", inventory.minimumTLS)
+    }
+
+    private mutating func set(_ flag: String, _ text: String) { entries.append(Entry(flag: flag, value: .text(text))) }
+    private mutating func set(_ flag: String, _ number: Int64) {
+        entries.append(Entry(flag: flag, value: .number(number)))
+    }
+    private mutating func set(_ flag: String, _ value: Bool) { entries.append(Entry(flag: flag, value: .bool(value))) }
+
+    // MARK: Written out
+
+    package var commandLine: [String] { entries.map { "--\($0.flag)=\($0.value.text)" } }
+
+    /// etcd's configuration file, which contains the flags by name and a group for the security of each side.
+    package var configurationFile: String {
+        var out = ""
+        for entry in entries where Self.sections[entry.flag] == nil && !isOwn("", entry.flag) {
+            out += "\(entry.flag): \(yaml(entry.value))\n"
+        }
+        out += own.filter { $0.section.isEmpty }.map { "\($0.key): \($0.yaml)\n" }.joined()
+        let usual = ["client-transport-security", "peer-transport-security"]
+        for section in usual + Set(own.map(\.section)).filter({ !$0.isEmpty && !usual.contains($0) }).sorted() {
+            let inside = entries.compactMap { entry in
+                Self.sections[entry.flag].flatMap { $0.section == section && !isOwn(section, $0.key) ? ($0.key, entry.value) : nil }
+            }
+            let mine = own.filter { $0.section == section }
+            if inside.isEmpty && mine.isEmpty { continue }
+            out += "\(section):\n" + inside.map { "  \($0): \(yaml($1))\n" }.joined()
+            out += mine.map { "  \($0.key): \($0.yaml)\n" }.joined()
+        }
+        return out
+    }
+
+    private func isOwn(_ section: String, _ key: String) -> Bool { own.contains { $0.section == section && $0.key == key } }
+
+    private static let sections: [String: (section: String, key: String)] = {
+        var table: [String: (section: String, key: String)] = [:]
+        for key in ["cert-file", "key-file", "client-cert-auth", "trusted-ca-file"] {
+            table[key] = ("client-transport-security", key)
+            table["peer-" + key] = ("peer-transport-security", key)
+        }
+        table["client-crl-file"] = ("client-transport-security", "client-crl-file")
+        table["peer-crl-file"] = ("peer-transport-security", "crl-file")
+        return table
+    }()
+
+    /// The types in the file are strict. A duration is a number of nanoseconds, and a list is a real list.
+    private func yaml(_ value: Value) -> String {
+        switch value {
+        case .text(let text): Self.quoted(text)
+        case .list(let words): "[" + words.map(Self.quoted).joined(separator: ", ") + "]"
+        case .duration(let nanoseconds): String(nanoseconds)
+        case .number, .bool: value.text
+        }
+    }
+
+    /// Always adds quotes, because YAML would misread values such as `off` or `a: b`.
+    static func quoted(_ text: String) -> String {
+        "\""
+            + text.reduce(into: "") { out, character in
+                if character == "\"" || character == "\\" { out.append("\\") }
+                out.append(character)
+            } + "\""
+    }
+}
+
+/// A name is resolved by the one who connects; the member listens on every address then, and its certificate and firewall
+/// say who may.
+private func listenable(_ address: String) -> String {
+    AddressText.isIP(address) ? address : address == "localhost" ? "127.0.0.1" : "0.0.0.0"
+}

@@ -1,0 +1,29 @@
+// The content of an agent's certificate, and the check whether an existing one can still be used.
+
+import Crypto
+import Inventory
+import Planner
+
+extension AgentIdentity {
+    package static func profile(_ host: Inventory.Host, _ cluster: String, now: Int64) -> CertificateProfile {
+        var profile = CertificateProfile(
+            commonName: commonName(host.name), organizations: [cluster], hosts: [host.address, host.name], now: now,
+            validitySeconds: lifetime)
+        profile.units = [Certificate.hostUnit]
+        return profile
+    }
+
+    /// What is wrong with this host's certificate; nil when it is fine.
+    package static func problem(
+        _ chain: [Certificate], _ key: PrivateKey?, trusted: [Certificate], _ host: HostRecord, now: Int64
+    ) -> String? {
+        guard let leaf = chain.first else { return "cannot be read" }
+        guard let key else { return "has no key here" }
+        if !leaf.belongs(to: key) { return "it has a different key" }
+        if leaf.notAfter <= now { return "has expired" }
+        if leaf.notBefore > now { return "is not valid yet; compare the clocks" }
+        if leaf.commonName != commonName(host.name) { return "is of \(leaf.commonName)" }
+        if !leaf.isValid(forHost: host.address) { return "lacks \(host.address)" }
+        return CertificateChain.problem(chain, trusted: trusted, usages: [.server, .client], at: now)
+    }
+}

@@ -1,0 +1,93 @@
+// Certificates that somebody else issues, from an authority whose key nobody here has (spec.tls.*CA.mode is `leaves`). Others write
+// them into a folder on each host, and the agent only reads them:
+//
+//     client-ca.crt  server.crt server.key  client.crt client.key      of clientCA
+//     peer-ca.crt    peer.crt peer.key                                 of peerCA
+//
+// New files are checked like certificates from a holder and copied into the member's folder. The agent looks at them regularly. A
+// replaced certificate is treated like a renewal: the ports must show it, or the old one comes back.
+
+import Crypto
+import Inventory
+import Planner
+
+package struct GivenLeaf {
+    package struct Refusal: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        package init(description: String) { self.description = description }
+    }
+
+    package let certificate: [UInt8]
+    package let key: [UInt8]
+    package let bundle: [UInt8]
+
+    /// Nil when the certificate is issued by an authority of the cluster, or by one whose key the operator has.
+    package static func folder(_ kind: LeafKind, _ inventory: Inventory) -> String? { kind.authority.settings(inventory).leaves }
+
+    /// `root`: the agent's root folder, which precedes the path in the inventory.
+    package init(_ kind: LeafKind, _ host: Inventory.Host, _ inventory: Inventory, root: String, now: Int64) throws(Refusal) {
+        let folder = root + (Self.folder(kind, inventory) ?? "")
+        let path = "\(folder)/\(kind.rawValue)"
+        let setting = "spec.tls.\(kind.authority.rawValue)CA"
+        let trusted: [Certificate]
+        let chain: [Certificate]
+        let own: PrivateKey
+        do throws(PKIError) {
+            (bundle, certificate) = (try KeyFile.read("\(folder)/\(kind.authority.bundle)").bytes, try KeyFile.read(path + ".crt").bytes)
+            trusted = try Certificate.chain(pem: bundle, source: "\(folder)/\(kind.authority.bundle)")
+            chain = try Certificate.chain(pem: certificate, source: path + ".crt")
+            own = try PrivateKey.load(path + ".key", mustBePrivate: true)
+            key = try KeyFile.read(path + ".key").bytes
+        } catch {
+            var text = "\(error)"
+            if case .file = error { text += "; \(setting) has mode leaves: somebody else puts it there" }
+            throw Refusal(description: text)
+        }
+        guard let problem = kind.problem(chain, own, trusted: trusted, host, inventory, now: now) else { return }
+        let names = kind.names(host, inventory)
+        throw Refusal(
+            description: "\(path).crt \(problem); have it made for \(names.isEmpty ? "a client" : names.joined(separator: ", ")) ("
+                + kind.usages.map(\.rawValue).joined(separator: ", ") + "), by an authority of \(folder)/\(kind.authority.bundle)")
+    }
+
+    /// Whether these files differ from the ones in use.
+    package func isOther(_ kind: LeafKind, than folder: String) -> Bool {
+        // Files that cannot be read count as different.
+        (try? KeyFile.read("\(folder)/\(kind.rawValue).crt").bytes) != certificate
+            || (try? KeyFile.read("\(folder)/\(kind.authority.bundle)").bytes) != bundle
+    }
+
+    package func write(_ kind: LeafKind, to folder: String) throws(PKIError) {
+        try KeyFile.write(bundle, to: "\(folder)/\(kind.authority.bundle)", mode: 0o644)
+        try KeyFile.write(key, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+        try KeyFile.write(certificate, to: "\(folder)/\(kind.rawValue).crt", mode: 0o644)
+    }
+}
+
+/// The same for the operator: the certificate to show to members is in the folder of that name on the operator's machine.
+package struct GivenClient {
+    package let bundle: [UInt8]
+
+    /// Copies the certificate to the folder in which commands look for it.
+    package init?(_ inventory: Inventory, to place: String, now: Int64) throws(PKIError) {
+        guard let given = inventory.clientCA.leaves else { return nil }
+        // Of an adopted cluster `covey adopt` has put them in place. When this is one of the hosts, the folder has what the host shows
+        // its member.
+        let isAdopted = inventory.hosts.contains { $0.unit != nil }
+        let isInPlace = isAdopted && KeyFile.exists(place + "/client.crt")
+        let path = (isInPlace ? place : given) + "/client"
+        let authority = isInPlace ? place + "/ca.crt" : "\(given)/\(AuthorityRole.client.bundle)"
+        bundle = try KeyFile.read(authority).bytes
+        let trusted = try Certificate.chain(pem: bundle, source: authority)
+        let chain = try Certificate.load(path + ".crt")
+        let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
+        guard chain[0].belongs(to: key) else { throw .mismatch(certificate: path + ".crt", key: path + ".key") }
+        if let problem = CertificateChain.problem(chain, trusted: trusted, usages: [.client], at: now) {
+            throw .library(what: path + ".crt", reason: "\(problem); spec.tls.clientCA has mode leaves: have another made for the operator")
+        }
+        try KeyFile.makeFolder(place)
+        try KeyFile.write(bundle, to: place + "/ca.crt", mode: 0o644)
+        try KeyFile.write(try KeyFile.read(path + ".key").bytes, to: place + "/client.key", mode: 0o600)
+        try KeyFile.write(try KeyFile.read(path + ".crt").bytes, to: place + "/client.crt", mode: 0o644)
+    }
+}

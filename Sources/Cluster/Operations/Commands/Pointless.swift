@@ -1,0 +1,52 @@
+// Refuses arguments and options that would have no effect. Whoever typed them meant something by them and would never learn that
+// they were ignored. `covey decommission --cluster --dry-run` must not end a cluster.
+
+import CLI
+
+package struct Pointless: Sendable {
+    private var options: [String]
+    private var needs: String?
+    private var not: String?
+
+    /// These options have no effect without the other one.
+    package static func without(_ needed: String, _ options: String...) -> Pointless { Pointless(options: options, needs: needed) }
+    /// These options mean nothing together with that one.
+    package static func beside(_ other: String, _ options: String...) -> Pointless { Pointless(options: options, not: other) }
+
+    private init(options: [String], needs: String? = nil, not: String? = nil) {
+        self.options = options
+        self.needs = needs
+        self.not = not
+    }
+
+    func complaint(_ values: OptionValues) -> String? {
+        for option in options where values.isSet(option) {
+            if let needs, !values.isSet(needs) { return "--\(option) does nothing without --\(needs)" }
+            if let not, values.isSet(not) { return "--\(option) does nothing with --\(not)" }
+        }
+        return nil
+    }
+
+    /// Rules for all commands.
+    static func always(_ command: ParsedCommand) -> String? {
+        let values = command.values
+        if values.option("override") != nil, values.isSet("reason"), !values.isSet("override") {
+            return "--reason does nothing without --override"
+        }
+        if values.option("detailed-exitcode") != nil, values.option("dry-run") != nil, values.isSet("detailed-exitcode"),
+            !values.bool("dry-run")
+        {
+            return "--detailed-exitcode does nothing without --dry-run"
+        }
+        return surplus(command)
+    }
+
+    /// Complains about more arguments than the usage line allows.
+    private static func surplus(_ command: ParsedCommand) -> String? {
+        let wanted = command.command.arguments
+        let most = wanted.split(separator: " ").count
+        guard command.words.count > most, !wanted.contains("...") else { return nil }
+        let said = command.words.dropFirst(most).joined(separator: " ")
+        return most == 0 ? "it takes no arguments: \(said)" : "it takes only \(wanted): \(said)"
+    }
+}

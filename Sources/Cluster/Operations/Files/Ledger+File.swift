@@ -1,0 +1,50 @@
+// Stores the ledger and the members' identities on disk. Each file is replaced as a whole, so a crash leaves the old or the new
+// one.
+
+import CLinux
+import Crypto
+import Glibc
+import Inventory
+import JSON
+import Planner
+import Primitives
+
+extension Ledger {
+    package func save(_ path: String) throws(PKIError) {
+        try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        Folder.sync(of: path)
+    }
+
+    /// The cluster has been proven to work.
+    package mutating func activate(_ facts: BootstrapProof.Proven, at time: Int64) {
+        if state == .pending { bootstrapped = time }
+        state = .active
+        clusterID = facts.clusterID
+        for index in members.indices { members[index].id = facts.memberIDs[members[index].name] ?? "" }
+    }
+}
+
+/// Tells which engine wrote the data in a folder, because the other engine must not be started on it.
+package enum DataFolder {
+    package static func engine(_ data: String) -> String {
+        if KeyFile.exists(data + "/member/covey.json") { return "covey" }
+        return KeyFile.exists(data + "/member/snap/db") ? "etcd" : ""
+    }
+}
+
+/// A file beside the data that says which member the data belongs to.
+package enum Identity {
+    package static func write(_ path: String, _ cluster: String, _ member: String, token: String) throws(PKIError) {
+        let json = JSONValue.object([
+            .init("cluster", .string(cluster)), .init("member", .string(member)), .init("token", .string(token)),
+        ])
+        try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        Folder.sync(of: path)
+    }
+
+    package static func token(_ path: String) -> String? {
+        // Without a readable file, nobody knows whose data it is.
+        guard let bytes = try? KeyFile.read(path).bytes, let json = try? JSONValue(parsing: bytes) else { return nil }
+        return json["token"]?.string
+    }
+}

@@ -1,0 +1,26 @@
+// Finds out which member a log belongs to, from the head of its newest segment.
+
+import CLinux
+import Formats
+import Glibc
+
+extension LogIdentity {
+    /// Nil when there is no readable log.
+    package init?(log folder: String) {
+        for name in Folder.names(in: folder).sorted(by: >) where SegmentName(name) != nil {
+            guard let owner = LogIdentity(segment: Self.head(folder + "/" + name)) else { continue }
+            self = owner
+            return
+        }
+        return nil
+    }
+
+    private static func head(_ path: String) -> [UInt8] {
+        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
+        guard descriptor >= 0 else { return [] }
+        defer { close(descriptor) }
+        var bytes = [UInt8](repeating: 0, count: 4096)
+        let count = unsafe Glibc.read(descriptor, &bytes, bytes.count)
+        return Array(bytes.prefix(max(0, count)))
+    }
+}

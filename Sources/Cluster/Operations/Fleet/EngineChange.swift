@@ -1,0 +1,149 @@
+// Changes members to the other engine one after the other. Each keeps its host, data, identity, log, addresses and certificates.
+// Nobody joins or leaves, no data crosses the network, and the way back is the same.
+//
+//     relieve    the others carry the cluster, and one of them leads
+//     stop       and mask: a server of the wrong kind must not be started on the data, not even by a reboot
+//     change     the data, where it lies; what it was is kept beside it
+//     files      and program, of the inventory in which the engine is the other one
+//     start      until it is healthy and level
+//     compare    its data with all the others', before the next one is touched
+
+import Inventory
+import Linux
+import Planner
+import Protobuf
+
+package struct EngineChange: FleetPart {
+    package let fleet: Fleet
+
+    private var engine: String { inventory.engine.name }
+    private var former: String { engine == "covey" ? "etcd" : "covey" }
+
+    /// The version that the members have agreed on; empty when none says it.
+    package func clusterVersion() async -> String {
+        for host in inventory.voters {
+            guard case .success(let answer) = await gateway.ask(host.address, host.clientPort, "/version") else { continue }
+            if let version = answer.json?["etcdcluster"]?.string, !version.isEmpty { return version }
+        }
+        return ""
+    }
+
+    /// The members that do not match the inventory, or were left halfway.
+    package static func behind(_ ledger: Ledger, _ view: View, _ inventory: Inventory) -> Set<String> {
+        Set(
+            ledger.members.map(\.name).filter { name in
+                guard let agent = view.agents[name] else { return true }
+                return agent.engine != inventory.engine.name || agent.inventoryDigest != inventory.digest.hex
+                    || agent.unit?.isMasked == true || view.members[name]?.isHealthy != true
+            })
+    }
+
+    /// `among`: the members that may be changed; nil for all.
+    package func roll(_ held: Held, among: Set<String>? = nil) async throws(FleetFailure) {
+        let view = await fleet.look()
+        let ledger = try view.activeLedger()
+        let names = ledger.members.map(\.name)
+        let behind = Self.behind(ledger, view, inventory).filter { among?.contains($0) ?? true }
+        guard !behind.isEmpty else { return events.tell("the members run \(engine)") }
+        // Every host gets the program before the first member is touched.
+        let slots = try await fleet.programs.stage(held, names)
+        let leader = names.first { view.members[$0]?.facts?.isLeader == true }
+        let order = try fleet.restarts.order(names, leader, view, only: nil, among: behind, except: [])
+        let progress = Progress(fleet, held.operation.id, order.count)
+        for name in order {
+            let isAlone = names.count == 1
+            let what = isAlone ? "serves" : name == leader ? "the leader, after handing over" : "serves, and has the data of the others"
+            try await progress.run("\(name) from \(former) to \(engine)", what) { () async throws(FleetFailure) in
+                try await change(held, name, names, into: slots[name])
+            }
+            if name != order.last { try await fleet.rest(soak, before: "the next member") }
+        }
+    }
+
+    /// A member that does not serve with the other engine, or then has different data, gets its old engine back.
+    private func change(_ held: Held, _ name: String, _ names: [String], into slot: String?) async throws(FleetFailure) {
+        let slotBefore = await agents.observe([name], cluster)[name].flatMap { $0.slot.isEmpty ? nil : $0.slot }
+        do throws(FleetFailure) {
+            try await put(held, name, names, into: slot)
+            try await compare(names)
+        } catch {
+            guard error.isHopeless || error.isRefusal else {
+                // The member has changed, whatever was refused, so the operation must be continued.
+                var stopped = error
+                if stopped.code == 3 { stopped.code = 4 }
+                throw stopped
+            }
+            events.tell(name, "\(error.text); it is changed back to \(former)")
+            let (file, text) = try fleet.file.with(engine: former, fleet.text)
+            let old = try Fleet(fleet, file, text)
+            do throws(FleetFailure) { try await old.engines.put(held, name, names, into: slotBefore) } catch {
+                throw FleetFailure(code: 4, text: "\(name) does not start with \(former), either: \(error.text)")
+            }
+            throw FleetFailure(
+                text: "\(error.text)\n\(name) runs \(former) again; members that changed before it are left as they are, and the cluster "
+                    + "serves with both.\nGo on: covey migrate --to \(engine)   |   all the way back: covey migrate --to \(former)",
+                isTakenBack: true)
+        }
+    }
+
+    private func put(_ held: Held, _ name: String, _ names: [String], into slot: String?) async throws(FleetFailure) {
+        try await fleet.restarts.relieve(name, names)
+        try await fleet.control(held, [name], [.stop, .mask], reason: "its engine changes", seconds: Self.controlSeconds)
+        try await fleet.waitUntilDown(name)
+        events.tell(name, try await changeData(held, name))
+        try await fleet.render(held, [name])
+        try await fleet.programs.activate(held, name, slot)
+        // The previous program belongs to the other engine, and `covey rollback` must not start it on this data.
+        try await fleet.order(LeadBack(), held, on: name)
+        try await fleet.control(held, [name], [.unmask, .enable, .start], seconds: Self.controlSeconds)
+        try await fleet.restarts.comesBack(name, names, after: 0)
+    }
+
+    /// This takes as long as reading the database. Asking again returns the result.
+    private func changeData(_ held: Held, _ name: String) async throws(FleetFailure) -> String {
+        var waiting = Waiting(since: Clock.monotonic())
+        while true {
+            do throws(FleetFailure) {
+                return try await fleet.order(ChangeEngine(to: engine), held, on: name, seconds: 20).evidence
+            } catch {
+                guard !error.isRefusal, await agents.observe([name], cluster)[name] != nil else { throw error }
+                if let line = waiting.line("\(name) makes its data \(engine)'s", at: Clock.monotonic()) { events.tell(line) }
+                try fleet.goOn(before: "the data of \(name) is \(engine)'s")
+            }
+        }
+    }
+
+    /// Compares all members at one revision. Hashes say nothing when a member has compacted further, or when nothing was written
+    /// since a compaction. The next write changes that.
+    private func compare(_ names: [String]) async throws(FleetFailure) {
+        guard names.count > 1 else { return }
+        let end = Clock.monotonic() + Self.comparedAfter
+        while true {
+            let view = await fleet.look()
+            // On a busy machine an agent may briefly not answer. That says nothing about the data.
+            let context = view.ledger.map { GateContext(inventory: inventory, ledger: $0, gates: [.hash]) }
+            if let context, case let facts = await fleet.gateSight.facts(context, view, isSecondLook: true),
+                case let hashes = names.compactMap({ facts.voters[$0]?.hash }), hashes.count == names.count
+            {
+                if Set(hashes.map(\.value)).count == 1 { return }
+                let compacted = Set(hashes.map(\.compacted))
+                if compacted.count == 1, compacted.first.map({ $0 < facts.hashRevision }) == true {
+                    let list = names.map { "\($0) \(facts.voters[$0]?.hash?.value ?? "")" }.joined(separator: ", ")
+                    throw FleetFailure(text: "the data differs at revision \(facts.hashRevision): \(list)", isHopeless: true)
+                }
+            }
+            guard Clock.monotonic() < end else {
+                throw FleetFailure(
+                    code: 4,
+                    text:
+                        "the data of \(names.joined(separator: ", ")) could not be compared. Members that do not answer, or no write since "
+                        + "the last compaction, are the usual reasons: write something, then go on")
+            }
+            try await fleet.rest(.seconds(1), before: "the data was compared")
+        }
+    }
+
+    /// A member that is down meanwhile is no reason to give up early.
+    private static let controlSeconds = 90
+    private static let comparedAfter: UInt64 = 120_000_000_000
+}

@@ -1,0 +1,200 @@
+// Checks which certificates ports show: between all hosts, and after new certificates were installed.
+
+import Inventory
+import Planner
+import Protobuf
+
+package struct Handshakes: FleetPart {
+    package let fleet: Fleet
+
+    package struct EdgeResult: Sendable {
+        package var from: String
+        package var edge: AgentPB.Edge
+        package var handshake: AgentPB.Handshake
+    }
+
+    /// Connects from every host to the client and peer ports of all hosts, and from here to the client ports.
+    package func shakeHands(_ hosts: [Inventory.Host]) async -> [EdgeResult] {
+        let edges = hosts.flatMap { ports(of: $0) }
+        let toClients = edges.filter { $0.role == "client" }
+        let probe = probe
+        let own = await EdgeCheck.shake(toClients) { _ in probe }
+        var all = zip(toClients, own).map { EdgeResult(from: "operator", edge: $0, handshake: $1) }
+        for host in hosts {
+            do throws(FleetFailure) {
+                let answer = try await shakeHands(from: host.name, edges)
+                all += zip(edges, answer).map { EdgeResult(from: host.name, edge: $0, handshake: $1) }
+            } catch {
+                all += edges.map {
+                    EdgeResult(from: host.name, edge: $0, handshake: AgentPB.Handshake(failure: error.text))
+                }
+            }
+        }
+        return all
+    }
+
+    /// Connects from every host to the agents of the others, and to the ports that their members use or will use.
+    package func reach(_ hosts: [Inventory.Host]) async -> [EdgeResult] {
+        await withTaskGroup(of: [EdgeResult].self) { group in
+            for from in hosts {
+                let edges = hosts.filter { $0.name != from.name }.flatMap { host in
+                    [(HostRecord.defaultPort, EdgeCheck.agent), (host.clientPort, EdgeCheck.port), (host.peerPort, EdgeCheck.port)].map {
+                        AgentPB.Edge(host: host.name, address: host.address, port: UInt64($0.0), role: $0.1)
+                    }
+                }
+                group.addTask { [self] in await tried(from: from.name, edges) }
+            }
+            return await Self.inOrder(group)
+        }
+    }
+
+    /// Connects from every host to both ports of the other members, with the certificates that members use.
+    package func shakeHands(among hosts: [Inventory.Host]) async -> [EdgeResult] {
+        await withTaskGroup(of: [EdgeResult].self) { group in
+            for from in hosts {
+                let edges = hosts.filter { $0.name != from.name }.flatMap { ports(of: $0) }
+                group.addTask { [self] in await tried(from: from.name, edges) }
+            }
+            return await Self.inOrder(group)
+        }
+    }
+
+    /// Those of a member that speak TLS. `dialled`: where it is reached, if that is not its address.
+    private func ports(of host: Inventory.Host, dialled: String? = nil) -> [AgentPB.Edge] {
+        AuthorityRole.inUse(inventory).map { role in
+            AgentPB.Edge(
+                host: host.name, address: dialled ?? host.address, port: UInt64(role == .client ? host.clientPort : host.peerPort),
+                role: role.rawValue, name: dialled == nil ? "" : host.address)
+        }
+    }
+
+    private static func inOrder(_ group: TaskGroup<[EdgeResult]>) async -> [EdgeResult] {
+        var all: [EdgeResult] = []
+        for await results in group { all += results }
+        return all.sorted { ($0.from, $0.edge.host, $0.edge.port) < ($1.from, $1.edge.host, $1.edge.port) }
+    }
+
+    /// Asks in batches, because an agent tries only so many connections at a time. If the agent does not answer, all of them count
+    /// as failed.
+    private func tried(from host: String, _ edges: [AgentPB.Edge]) async -> [EdgeResult] {
+        var results: [EdgeResult] = []
+        for start in stride(from: 0, to: edges.count, by: EdgeCheck.edgesMax) {
+            let some = Array(edges[start..<min(start + EdgeCheck.edgesMax, edges.count)])
+            do throws(FleetFailure) {
+                results += zip(some, try await shakeHands(from: host, some)).map {
+                    EdgeResult(from: host, edge: $0, handshake: $1)
+                }
+            } catch {
+                results += some.map { EdgeResult(from: host, edge: $0, handshake: AgentPB.Handshake(failure: error.text)) }
+            }
+        }
+        return results
+    }
+
+    /// Tries every connection between these hosts: to each agent, to the ports that members use or will use, and, between members,
+    /// the TLS handshakes. A failed connection is tried once more, because a host may have been busy.
+    package func ways(members: [Inventory.Host], coming: [Inventory.Host]) async -> GateFacts.Ways {
+        let all = members + coming
+        guard all.count > 1 else { return GateFacts.Ways() }
+        async let reached = reach(all)
+        async let shaken = shakeHands(among: members)
+        let first = await reached + shaken
+        let failed = first.filter { !$0.handshake.failure.isEmpty }
+        var ways = GateFacts.Ways(tried: first.count)
+        for one in failed {
+            let again = await tried(from: one.from, [one.edge])
+            guard let failure = again.first?.handshake.failure, !failure.isEmpty else { continue }
+            ways.closed.append("\(one.from) does not reach \(one.edge.host) port \(one.edge.port): \(failure)")
+        }
+        return ways
+    }
+
+    /// Refuses to create a cluster of hosts that cannot all reach each other.
+    package func refuse(_ ways: GateFacts.Ways, _ held: Held, code: Int32) throws(FleetFailure) {
+        let gate = Gate.certificates.rawValue
+        guard !ways.closed.isEmpty, !Overrides(recorded: held.operation.arguments).gates.contains(gate) else { return }
+        throw FleetFailure(
+            code: code,
+            text: "\(gate): \(ways.complaints.joined(separator: "; "))\n\(GateFacts.Ways.remedy) covey preflight\n"
+                + "Or override it on your own responsibility: --override \(gate) --reason TEXT")
+    }
+
+    /// One check for each host and kind of connection.
+    package static func reachChecks(_ results: [EdgeResult]) -> [(host: String, check: AgentPB.Check)] {
+        var checks: [(host: String, check: AgentPB.Check)] = []
+        for from in Set(results.map(\.from)).sorted() {
+            for (role, name, remedy) in [
+                (EdgeCheck.agent, "agents.handshake", "compare clocks, and how names resolve on each host; covey certs ls; covey enroll"),
+                (EdgeCheck.port, "ports.reach", "let hosts reach each other's ports for clients and members, both ways: firewall, routes"),
+            ] {
+                let own = results.filter { $0.from == from && $0.edge.role == role }
+                let failed = own.filter { !$0.handshake.failure.isEmpty }
+                let told = failed.map { "\($0.edge.host) port \($0.edge.port): \($0.handshake.failure)" }
+                checks.append(
+                    (
+                        from,
+                        AgentPB.Check(
+                            name: name, verdict: failed.isEmpty ? .pass : .fail,
+                            evidence: failed.isEmpty ? "\(own.count) of \(own.count)" : told.joined(separator: "; "),
+                            remedy: failed.isEmpty ? "" : remedy)
+                    ))
+            }
+        }
+        return checks
+    }
+
+    package func shakeHands(from host: String, _ edges: [AgentPB.Edge]) async throws(FleetFailure) -> [AgentPB.Handshake] {
+        let request = AgentPB.ShakeHandsRequest(cluster: cluster, edges: edges)
+        let answer: AgentPB.ShakeHandsResponse = try await agents.call(host, RPC.Agent.shakeHands, request)
+        guard answer.handshakes.count == edges.count else { throw FleetFailure(text: "\(host) did not try every port") }
+        return answer.handshakes
+    }
+
+    /// Checks that both ports of a host show the certificates on its disk. If the member does not run it shows nothing, and this is
+    /// reported.
+    package func prove(_ name: String) async throws(FleetFailure) {
+        guard let seen = await agents.observe([name], cluster)[name] else {
+            throw FleetFailure(code: 4, text: "the agent of \(name) does not answer")
+        }
+        if let problem = seen.certificates.first(where: { !$0.problem.isEmpty }) {
+            throw FleetFailure(code: 4, text: "\(name): certificate \(problem.name) \(problem.problem)")
+        }
+        guard seen.unit?.active == "active" else {
+            events.tell(name, "its member is \(seen.unit?.active ?? "not known"); it will show them when it runs")
+            return
+        }
+        func serial(_ kind: LeafKind) -> String { seen.certificates.first { $0.name == kind.rawValue }?.serial ?? "-" }
+        let host = try fleet.host(name)
+        let address = inventory.dialledLocally(host)
+        let wanted = AuthorityRole.inUse(inventory).map { serial($0 == .client ? .server : .peer) }
+        let edges = ports(of: host, dialled: address)
+        try await fleet.wait(seconds: 30, "\(name) still shows its old certificate", every: .milliseconds(300)) { [self] in
+            // Whatever the reason, the certificates have not been seen.
+            let shown = try? await shakeHands(from: name, edges)
+            return shown?.map(\.serial) == wanted
+        }
+        try await proveToOthers(host, wanted)
+    }
+
+    /// A host with certificates of a foreign authority would accept itself, so another member must accept it as well, and the other
+    /// way round.
+    private func proveToOthers(_ host: Inventory.Host, _ wanted: [String]) async throws(FleetFailure) {
+        let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
+        let members = View(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
+        // A member with bad certificates cannot be a witness. It will be repaired next.
+        let witness = inventory.hosts.first { other in
+            guard let agent = seen[other.name], other.name != host.name, members.contains(other.name) else { return false }
+            return agent.unit?.active == "active" && agent.certificates.allSatisfy(\.problem.isEmpty)
+        }
+        guard let witness else { return }
+        let there = try await shakeHands(from: witness.name, ports(of: host))
+        let back = try await shakeHands(from: host.name, ports(of: witness))
+        for (from, to, handshakes) in [(witness, host, there), (host, witness, back)] {
+            guard let failure = handshakes.first(where: { !$0.failure.isEmpty })?.failure else { continue }
+            throw FleetFailure(code: 4, text: "\(from.name) and \(to.name) do not accept each other's certificates: \(failure)")
+        }
+        guard there.map(\.serial) == wanted else {
+            throw FleetFailure(code: 4, text: "\(host.name) shows \(witness.name) other certificates than those on its disk")
+        }
+    }
+}

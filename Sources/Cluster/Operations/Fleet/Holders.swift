@@ -1,0 +1,77 @@
+// Gives holders an issuing authority. The key is made on the host, and the operator's authority certifies it over the agents'
+// mutual TLS. Hosts that the inventory no longer names lose theirs.
+
+import Crypto
+import Inventory
+import Planner
+import Protobuf
+
+package struct Holders: FleetPart {
+    package let fleet: Fleet
+
+    /// Part of every `apply` that changes something, and of `covey ca distribute`. It looks first, and renews agents' identities
+    /// that are due. Returns the hosts that still lack something, with the reason.
+    package func distribute(_ held: Held) async -> [String: String] {
+        for (host, reason) in await fleet.revocations.spread(held) {
+            events.tell(host, "does not know yet what was revoked: \(reason); later: covey ca distribute -f \(file.path)")
+        }
+        // Without authorities there is nothing to hand out.
+        guard identity.authorities != nil else { return [:] }
+        let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
+        var missing = await fleet.identities.renew(held, inventory.hosts.map(\.name), onlyDue: true)
+        for host in inventory.hosts {
+            for role in HeldAuthority.allCases {
+                let isHolder = role.holders(inventory).contains(host.name)
+                guard let agent = seen[host.name], held.hosts.contains(host.name) else {
+                    if isHolder { missing[host.name] = "its agent does not answer" }
+                    continue
+                }
+                let has = agent.authorities.first { $0.name == role.rawValue }
+                do throws(FleetFailure) {
+                    if isHolder && !isGood(has, role) {
+                        try await hand(role, to: host, held)
+                        events.tell(host.name, "holds an issuing authority for \(role.rawValue)s")
+                    } else if !isHolder && has != nil {
+                        try await install(role, host, [], held)
+                        events.tell(host.name, "holds no authority for \(role.rawValue)s any more")
+                    }
+                } catch { missing[host.name] = error.text }
+            }
+        }
+        for (host, reason) in missing.sorted(by: { $0.key < $1.key }) {
+            events.tell(host, "did not get what it should: \(reason); later: covey ca distribute -f \(file.path)")
+        }
+        return missing
+    }
+
+    /// A holder's certificate is replaced when an earlier root issued it, or when it ends before the certificates that it would
+    /// issue.
+    package func isGood(_ held: AgentPB.CertificateState?, _ role: HeldAuthority) -> Bool {
+        // Only a machine with the authorities can tell which one it is.
+        guard let own = identity.authorities else { return held?.problem.isEmpty == true }
+        guard let root = own.own(role)?.certificate, let held, held.issuer == root.subject, held.notBefore >= root.notBefore,
+            held.problem.isEmpty
+        else { return false }
+        return held.notAfter == root.notAfter
+    }
+
+    private func hand(_ role: HeldAuthority, to host: Inventory.Host, _ held: Held) async throws(FleetFailure) {
+        let request: AgentPB.SigningRequestFile = try await agents.call(
+            host.name, RPC.Agent.requestAuthority,
+            AgentPB.AuthorityRequest(header: held.header(cluster, "authority-key"), role: role.rawValue))
+        let certificate: Certificate
+        do throws(PKIError) { certificate = try authorities.issueAuthority(role, host, request.pem) } catch {
+            throw FleetFailure(text: "\(error)")
+        }
+        try await install(role, host, certificate.pem + authorities.bridge(role), held)
+    }
+
+    private func install(_ role: HeldAuthority, _ host: Inventory.Host, _ pem: [UInt8], _ held: Held)
+        async throws(FleetFailure)
+    {
+        let request = AgentPB.InstallAuthorityRequest(
+            header: held.header(cluster, "authority"), role: role.rawValue, pem: pem, bundle: authorities.bundle(role))
+        let _: AgentPB.StepResponse = try await agents.call(
+            host.name, RPC.Agent.installAuthority, request, isSafe: false)
+    }
+}

@@ -1,0 +1,308 @@
+// Adds and removes members. When the outcome of such a call is unknown it is never simply repeated. The list of members, read from
+// the majority, shows what happened.
+
+import CoveyClient
+import Formats
+import Inventory
+import Linux
+import Planner
+import Protobuf
+
+package struct Membership: FleetPart {
+    package let fleet: Fleet
+
+    /// Performs the steps of the plan in order. The plan was made under the claim. `ready`: new hosts that already have certificates and a
+    /// program from this operation. `isLast`: no other plan follows in the operation.
+    package func perform(
+        _ plan: ChangePlan, _ held: Held, attestedDead: Set<String>, ready: Set<String> = [], isLast: Bool = true
+    ) async throws(FleetFailure) {
+        guard var ledger = plan.ledger else { throw FleetFailure(code: 3, text: "there is no ledger") }
+        let behind = plan.steps.compactMap { step in if case .roll(let name, _) = step.action { name } else { nil } }
+        // This comes first, so that a refused program leaves everything unchanged.
+        if !behind.isEmpty { try await fleet.programs.stage(held, behind) }
+        // Restarts come last and print their own lines for each member.
+        let steps = plan.steps.filter { !$0.action.isLast }
+        // A learner that is too slow is removed again, but only before the first step that cannot be undone.
+        var mayGoBack = true
+        var isChanged = false
+        // What every host that answers was told last.
+        var published: Ledger?
+        let answeredFor = Overrides(recorded: held.operation.arguments).gates.contains(Gate.quorum.rawValue)
+        let progress = Progress(fleet, held.operation.id, steps.count)
+        for step in steps {
+            let wanted = answeredFor ? 0 : step.toleranceAfter
+            let before = isChanged
+            if step.isOneWay { mayGoBack = false }
+            let goesBack = mayGoBack
+            try await progress.run(ChangePlan.words(step.action), { await fleet.quorum.standing(step) }) { () async throws(FleetFailure) in
+                switch step.action {
+                case .prepare(let name):
+                    try await fleet.founding.compareHosts(
+                        [name]
+                            + (ledger.members.first.map { [$0.name] } ?? []).filter {
+                                attestedDead.isEmpty || !attestedDead.contains($0)
+                            })
+                    if ready.contains(name) { return }
+                    try await fleet.certify(held, [name])
+                    try await fleet.programs.stageAndActivate(held, [name])
+                case .remove(let name, let isDead):
+                    ledger = try await self.remove(name, isDead, ledger, held, plan, tolerance: wanted, isChanged: before)
+                case .add(let name):
+                    do throws(FleetFailure) { ledger = try await self.add(name, ledger, held, tolerance: wanted) } catch {
+                        guard error.isOverBudget && goesBack else { throw error }
+                        try await self.takeBack(held)
+                        throw FleetFailure(text: error.text + "; it was removed again, and the members are unchanged", isTakenBack: true)
+                    }
+                    mayGoBack = false
+                case .render, .restart, .roll, .mend: break
+                case .makeCluster: throw FleetFailure(code: 3, text: "an existing cluster is not created again")
+                }
+            }
+            switch step.action {
+            case .add: (isChanged, published) = (true, ledger)
+            case .remove: (isChanged, published) = (true, nil)
+            default: break
+            }
+        }
+        ledger.take(inventory)
+        if isLast || ledger != published { try await fleet.publish(ledger, held) }
+        if isLast { _ = await fleet.holders.distribute(held) }
+        try await mend(plan, held)
+        if !behind.isEmpty { try await fleet.restarts.roll(held, only: nil, among: Set(behind)) }
+        if plan.steps.contains(where: { $0.action == .restart }) { try await fleet.restarts.restartChanged(held, ledger) }
+    }
+
+    private func survivors(_ ledger: Ledger, without: String? = nil) async throws(FleetFailure) -> (
+        names: [String], client: Client
+    ) {
+        let hosts = inventory.hosts.filter { host in
+            ledger.members.contains { $0.name == host.name } && host.name != without
+        }
+        let healthy = await fleet.members(hosts).filter { $0.value.isHealthy && $0.value.facts?.isLearner == false }.keys
+            .sorted()
+        return (healthy, try fleet.memberClient(healthy))
+    }
+
+    /// When too few voters answer: which are missing, and how to get the quorum back. Nil while there is one.
+    package func wayBack() async -> String? {
+        let view = await fleet.look()
+        guard let ledger = view.ledger, ledger.state == .active else { return nil }
+        let voters = inventory.hosts.filter(ledger.has).filter { view.members[$0.name]?.facts?.isLearner != true }
+        // A learner that has not been started yet is in the ledger, but does not count.
+        let counted = voters.filter { host in ledger.members.contains { $0.name == host.name && $0.wasStarted } }
+        // A member that answers but has no leader is present; it is waiting, too.
+        let missing = counted.filter { view.members[$0.name]?.facts == nil }.map(\.name)
+        let needed = counted.count / 2 + 1
+        let present = counted.count - missing.count
+        guard present < needed else { return nil }
+        return "NO-QUORUM: \(present) of \(counted.count) voters answer, \(needed) are needed; start \(missing.joined(separator: ", ")) "
+            + "(systemctl start covey-server@\(cluster)), no data is lost by waiting"
+    }
+
+    private func list(_ client: Client) async throws(FleetFailure) -> [Member] {
+        do throws(ClientError) {
+            return try await client.cluster.memberList(MemberListRequest(linearizable: true)).members
+        } catch { throw FleetFailure(code: 4, text: "the list of members: \(error)") }
+    }
+
+    private func add(_ name: String, _ before: Ledger, _ held: Held, tolerance: Int) async throws(FleetFailure) -> Ledger {
+        let host = try fleet.host(name)
+        let (_, client) = try await survivors(before, without: name)
+        defer { client.close() }
+        var found = try await list(client).first { $0.peerURLs.contains(host.peerURL) }
+        if found == nil { try await clear(name, held) }
+        // For five seconds after a change or a restart, the cluster refuses to add members.
+        let end = Clock.monotonic() + 60_000_000_000
+        while found == nil {
+            do throws(ClientError) {
+                let request = MemberAddRequest(peerURLs: [host.peerURL], isLearner: true)
+                agents.changes.set()
+                found = try await client.cluster.memberAdd(request, CallOptions(deadline: .after(.seconds(10)))).member
+            } catch {
+                found = try await list(client).first { $0.peerURLs.contains(host.peerURL) }
+                guard found != nil || Clock.monotonic() < end else {
+                    throw FleetFailure(code: 4, text: "\(name) cannot be added: \(error)")
+                }
+                try? await Task.sleep(for: .milliseconds(250))  // nobody cancels but by ending the program
+            }
+        }
+        guard let member = found else { throw FleetFailure(code: 4, text: "\(name) was not added") }
+        var ledger = before
+        ledger.members.removeAll { $0.name == name }
+        ledger.members.append(Ledger.Member(name: name, peerURL: host.peerURL, id: hex16(member.id)))
+        ledger.members.sort { $0.name < $1.name }
+        ledger.generation += 1
+        try await fleet.writeLedger(held, ledger, to: [name])
+        try await fleet.render(held, [name])
+        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        try await promote(member.id, name, client, tolerance: tolerance)
+        if let index = ledger.members.firstIndex(where: { $0.name == name }) { ledger.members[index].wasStarted = true }
+        ledger.generation += 1
+        try await fleet.publish(ledger, held)
+        return ledger
+    }
+
+    /// Data from an earlier membership belongs to a former member, so nobody needs it.
+    private func clear(_ name: String, _ held: Held) async throws(FleetFailure) {
+        guard let seen = await agents.observe([name], cluster)[name], seen.hasData || !seen.identity.isEmpty else { return }
+        try await fleet.control(held, [name], [.stop, .disable])
+        try await fleet.waitUntilDown(name)
+        events.tell(name, "data: \(try await fleet.setAside(held, name, "returned"))")
+    }
+
+    /// Promotes the learner once it is at most 250 entries behind the most advanced member.
+    private func promote(_ id: UInt64, _ name: String, _ client: Client, tolerance: Int) async throws(FleetFailure) {
+        let host = try fleet.host(name)
+        let end = Clock.monotonic() + UInt64(clamping: budget)
+        var reason = "it does not answer"
+        var timesLevel = 0
+        var waiting = Waiting(since: Clock.monotonic())
+        var starting = Starting()
+        var nextLook: UInt64 = 0
+        while true {
+            let all = try await list(client)
+            guard let member = all.first(where: { $0.id == id }) else {
+                throw FleetFailure(code: 4, text: "\(name) is not a member any more; somebody removed it")
+            }
+            if !member.isLearner { break }
+            let now = Clock.monotonic()
+            guard now < end else {
+                throw FleetFailure(
+                    code: 4, text: "\(name) did not catch up within \(DurationText.format(budget)): \(reason)", isOverBudget: true)
+            }
+            let views = await fleet.members([host] + inventory.voters)
+            let isThere = views[name]?.facts?.memberID == id
+            if isThere, let lag = views.lag(of: name) {
+                reason = "\(lag) entries behind"
+                timesLevel = lag <= MemberView.lagMax ? timesLevel + 1 : 0
+                // Checked twice in a row, because a member that has caught up for a moment may fall behind again.
+                let voters = all.filter { !$0.isLearner || $0.id == id }.map(\.id)
+                if timesLevel > 1, await fleet.quorum.sight(await fleet.members(inventory.hosts)).tolerance(of: voters) < tolerance {
+                    reason = "it and the other voters do not all reach each other: covey certs verify"
+                } else if timesLevel > 1 {
+                    do throws(ClientError) {
+                        _ = try await client.cluster.memberPromote(
+                            MemberPromoteRequest(id: id), CallOptions(deadline: .after(.seconds(10))))
+                        continue
+                    } catch { reason = "\(error)" }
+                }
+            }
+            // This is checked even when the server answers, because it may crash each time at the same point.
+            if now >= nextLook, let unit = await agents.observe([name], cluster, isPatient: false)[name]?.unit {
+                nextLook = now + 1_000_000_000
+                if !isThere { reason = "its server is \(unit.words)\(unit.said)" }
+                if let why = starting.hopeless(unit) {
+                    throw FleetFailure(code: 4, text: "\(name) does not become a member: \(why)", isOverBudget: true)
+                }
+            }
+            if let line = waiting.line("\(name) is not a voter yet, \(reason)", at: now) { events.tell(line) }
+            try fleet.goOn(before: "\(name) is a voter; \(reason)")
+            try? await Task.sleep(for: .milliseconds(200))  // as above
+        }
+        try await fleet.wait(seconds: 60, "\(name) is not healthy as a voter", of: name) { [self] in
+            await fleet.members([host])[name]?.isHealthy == true
+        }
+    }
+
+    private func remove(
+        _ name: String, _ isDead: Bool, _ before: Ledger, _ held: Held, _ plan: ChangePlan, tolerance: Int, isChanged: Bool
+    ) async throws(FleetFailure) -> Ledger {
+        guard let entry = before.members.first(where: { $0.name == name }) else { return before }
+        let (names, client) = try await survivors(before, without: name)
+        defer { client.close() }
+        let answers = held.hosts.contains(name)
+        if !isDead { try await fleet.leadership.moveAway(from: name, to: names, plan) }
+        let all = try await list(client)
+        if all.contains(where: { $0.peerURLs.contains(entry.peerURL) }) {
+            let staying = all.filter { !$0.isLearner && !$0.peerURLs.contains(entry.peerURL) }
+            try await fleet.quorum.check(before: "remove \(name)", leaving: staying, tolerance: tolerance, isChanged: isChanged)
+        }
+        if isDead && answers {
+            // Its own agent stops it, so that it cannot come back in the meantime.
+            try await fleet.control(held, [name], [.stop, .disable, .mask])
+        }
+        let end = Clock.monotonic() + 60_000_000_000
+        while let member = try await list(client).first(where: { $0.peerURLs.contains(entry.peerURL) }) {
+            do throws(ClientError) {
+                agents.changes.set()
+                _ = try await client.cluster.memberRemove(
+                    MemberRemoveRequest(id: member.id), CallOptions(deadline: .after(.seconds(10))))
+            } catch {
+                guard Clock.monotonic() < end else {
+                    throw FleetFailure(code: 4, text: "\(name) cannot be removed: \(error)")
+                }
+                try? await Task.sleep(for: .milliseconds(250))  // as above
+            }
+        }
+        var ledger = before
+        ledger.members.removeAll { $0.name == name }
+        ledger.generation += 1
+        if answers {
+            try await fleet.control(held, [name], [.stop, .disable, .mask])
+            try await fleet.waitUntilDown(name)
+            events.tell(name, "data: \(try await fleet.setAside(held, name, "removed"))")
+        }
+        try await fleet.publish(ledger, held)
+        await fleet.revocations.revoke(held, name, returns: plan.steps.contains { $0.action == .add(name) })
+        return ledger
+    }
+
+    /// Undoes an unfinished addition: removes the learner and sets its data aside.
+    package func takeBack(_ held: Held) async throws(FleetFailure) {
+        let view = await fleet.look()
+        guard var ledger = view.ledger, ledger.state == .active else {
+            throw FleetFailure(code: 3, text: "there is no active ledger")
+        }
+        let (_, client) = try await survivors(ledger)
+        defer { client.close() }
+        let all = try await list(client)
+        for learner in all.filter(\.isLearner) {
+            guard let host = inventory.hosts.first(where: { learner.peerURLs.contains($0.peerURL) }) else { continue }
+            // The list is one member's response, so it does not outweigh a host's own record of being a voter.
+            if let agent = view.agents[host.name], agent.hasData, Ledger(text: agent.ledger)?.hasStarted(host) == true {
+                events.tell(host.name, "is listed as a learner, but its own ledger says that it is a voter; it was left alone")
+                continue
+            }
+            do throws(ClientError) {
+                _ = try await client.cluster.memberRemove(MemberRemoveRequest(id: learner.id))
+            } catch {
+                throw FleetFailure(code: 4, text: "the learner \(host.name) cannot be removed: \(error)")
+            }
+            if held.hosts.contains(host.name) {
+                try await fleet.control(held, [host.name], [.stop, .disable, .mask])
+                try await fleet.waitUntilDown(host.name)
+                events.tell(host.name, "data: \(try await fleet.setAside(held, host.name, "aborted"))")
+            }
+            await fleet.revocations.revoke(held, host.name)
+            events.tell(host.name, "the learner was removed")
+        }
+        let left = try await list(client)
+        ledger.members = ledger.members.filter { entry in left.contains { $0.peerURLs.contains(entry.peerURL) } }
+        ledger.generation += 1
+        do throws(FleetFailure) { try await fleet.publish(ledger, held) } catch {
+            // Members are what they were. A host that refuses its files must not keep open for ever what is given up.
+            events.tell("not every host has taken its files: \(error.text). They come with the next covey apply")
+        }
+    }
+
+    /// One host after the other, once all have their files. Running members keep running, because new certificates need no restart.
+    package func mend(_ plan: ChangePlan, _ held: Held) async throws(FleetFailure) {
+        let mendings = plan.mendings
+        let progress = Progress(fleet, held.operation.id, mendings.count)
+        for (name, mending) in mendings {
+            try await progress.run("repair \(name)", mending.words) { () async throws(FleetFailure) in
+                if mending.certificates { try await fleet.certify(held, [name]) }
+                if mending.unit { try await self.bringBack(held, name) }
+                if mending.certificates { try await fleet.handshakes.prove(name) }
+            }
+        }
+    }
+
+    private func bringBack(_ held: Held, _ name: String) async throws(FleetFailure) {
+        let me = try fleet.host(name)
+        try await fleet.control(held, [name], [.unmask, .enable, .start])
+        try await fleet.wait(seconds: 120, "\(name) is not healthy", of: name) { [self] in
+            await fleet.members([me])[name]?.isHealthy == true
+        }
+    }
+}

@@ -1,0 +1,62 @@
+// Asks the members how well they reach each other, before and after steps that cannot be undone.
+
+import Formats
+import Inventory
+import Planner
+import Protobuf
+
+package struct QuorumSight: FleetPart {
+    package let fleet: Fleet
+
+    /// `views`: the answers of the members, which also contain their ids.
+    package func sight(_ views: [String: MemberView]) async -> VoterSight {
+        let asked = inventory.hosts.compactMap { host in views[host.name]?.facts.map { (host, $0.memberID) } }
+        return await withTaskGroup(of: (UInt64, Set<UInt64>?).self) { [gateway] group in
+            for (host, id) in asked {
+                group.addTask {
+                    guard case .success(let page) = await gateway.ask(host.address, host.clientPort, "/metrics"), page.status == 200
+                    else { return (id, nil) }
+                    return (id, VoterSight.peers(String(decoding: page.body, as: UTF8.self)))
+                }
+            }
+            var sight = VoterSight()
+            for await (id, peers) in group { sight.seen[id] = peers }
+            return sight
+        }
+    }
+
+    /// Called right before a step that cannot be undone. The remaining members must tolerate as many failures as the plan says,
+    /// judged by how they reach each other now. New connections are given a moment.
+    package func check(
+        before step: String, leaving voters: [Member], tolerance wanted: Int, isChanged: Bool
+    ) async throws(FleetFailure) {
+        let ids = voters.map(\.id)
+        var sight = VoterSight()
+        for attempt in 0..<Self.looks {
+            if attempt > 0 { try await fleet.rest(.milliseconds(500), before: step) }
+            sight = await self.sight(await fleet.members(inventory.hosts))
+            if sight.tolerance(of: ids) >= wanted { return }
+        }
+        let group = sight.group(among: ids)
+        let cut = voters.filter { !group.contains($0.id) }.map { $0.name.isEmpty ? hex16($0.id) : $0.name }.sorted()
+        let can = sight.tolerance(of: ids)
+        throw FleetFailure(
+            code: isChanged ? 4 : 3,
+            text: "QUORUM: not done: \(step). \(cut.joined(separator: ", ")) and the other voters do not see each other, so what is left "
+                + (can < 0 ? "would have no quorum" : "could lose \(can), not \(wanted)")
+                + ".\nLook at the network between their peer ports: covey certs verify")
+    }
+
+    /// After a step: the number of voters, and the failures they tolerate according to each other.
+    package func standing(_ step: ChangePlan.Step) async -> String {
+        let views = await fleet.members(inventory.hosts)
+        for host in inventory.hosts where views[host.name]?.isHealthy == true {
+            guard let voters = await fleet.gateSight.memberList(host)?.filter({ !$0.isLearner }) else { continue }
+            let tolerance = await sight(views).tolerance(of: voters.map(\.id))
+            return "voters \(voters.count), " + (tolerance < 0 ? "NO QUORUM among those that see each other" : "can lose \(tolerance)")
+        }
+        return "no member reports what is left; according to the plan: voters \(step.votersAfter), can lose \(step.toleranceAfter)"
+    }
+
+    private static let looks = 20
+}

@@ -1,0 +1,157 @@
+// Watches a member that was restarted with another program (`CanaryWatch`). If it does worse than its neighbours, it gets its old
+// program back.
+
+import Inventory
+import JSON
+import Linux
+import Planner
+import Primitives
+import Protobuf
+
+/// What to restore if a member does badly with its new program.
+struct WayBack: Sendable, Equatable {
+    /// The version slot with the old program.
+    var slot: String
+    /// The slot to which `covey rollback` led before the change, and will lead again; empty when there was none.
+    var before = ""
+}
+
+extension Restarts {
+    /// How many test requests each look makes.
+    private static let requests = 5
+    private static let hashSeconds: Int64 = 15
+    /// What servers of etcd and ours say when they refuse to start on such data.
+    private static let differingData = "found data inconsistency"
+
+    /// Nil when no trial is needed, because the member keeps its program or gets one that has proven itself before.
+    func wayBack(
+        of name: String, _ agent: AgentPB.ObserveResponse?, from slot: String?, _ destination: Destination
+    ) async throws(FleetFailure) -> WayBack? {
+        let isUpgrade: Bool
+        switch destination {
+        case .former: return nil
+        case .staged: isUpgrade = true
+        case .inventory: isUpgrade = false
+        }
+        guard let agent, let slot, agent.runningSlot != slot else { return nil }
+        // A member that was down and starts with its old program is not an upgrade, unless an upgrade was interrupted halfway.
+        if agent.slot == slot && agent.runningSlot.isEmpty && !isUpgrade { return nil }
+        let before = try await fleet.ask(FormerProgram(), of: name).string ?? ""
+        // An interrupted operation may have switched the member already. The way back then leads to the program before that.
+        let isSwitched = agent.slot == slot
+        let former = !agent.runningSlot.isEmpty ? agent.runningSlot : isSwitched ? before : agent.slot
+        return former.isEmpty ? nil : WayBack(slot: former, before: isSwitched ? "" : before)
+    }
+
+    /// A member that already runs another program, but whose trial was interrupted.
+    package func proveAgain(_ held: Held, _ name: String, _ names: [String], for soak: Duration) async throws(FleetFailure) {
+        let former = try await fleet.ask(FormerProgram(), of: name).string ?? ""
+        if !former.isEmpty { try await prove(held, name, names, for: soak, WayBack(slot: former)) }
+    }
+
+    /// Watches the member until it has done as well as its neighbours for this long.
+    func prove(
+        _ held: Held, _ name: String, _ names: [String], for soak: Duration, _ wayBack: WayBack
+    ) async throws(FleetFailure) {
+        let hosts = inventory.hosts.filter { names.contains($0.name) }
+        let first = await agents.observe([name], cluster)[name]?.unit?.restarts ?? 0
+        var watch = CanaryWatch(name, soak: Int64(soak / .seconds(1)))
+        var waiting = Waiting(since: Clock.monotonic())
+        let began = Clock.monotonic()
+        var nextHash: Int64 = 0
+        events.tell(name, "serves, and has \(Int64(soak / .seconds(1))) s to prove itself")
+        while true {
+            let now = Int64((Clock.monotonic() - began) / 1_000_000_000)
+            var looks = await looks(at: hosts)
+            // The supervisor's count starts anew when somebody restarts the unit by hand.
+            let unit = await agents.observe([name], cluster, isPatient: false)[name]?.unit
+            looks[name]?.ends = unit.map { $0.restarts - min(first, $0.restarts) } ?? 0
+            var hashes: [String: String] = [:]
+            if now >= nextHash, hosts.count > 1, looks.values.allSatisfy(\.isHealthy) {
+                hashes = await dataHashes()
+                nextHash = now + Self.hashSeconds
+            }
+            switch watch.saw(looks, hashes: hashes, at: now) {
+            case .passed(let evidence): return events.tell(name, "does as well as its neighbours: \(evidence)")
+            case .takeBack(let reason):
+                let differs = Set(hashes.values).count > 1
+                try await takeBack(held, name, names, wayBack, reason + (unit?.said ?? ""), dataDiffers: differs)
+            case .goesOn(let why):
+                if let why, let line = waiting.line("\(name) has to prove itself; \(why)", at: Clock.monotonic()) { events.tell(line) }
+            }
+            try await fleet.rest(.seconds(1), before: "\(name) has proven itself")
+        }
+    }
+
+    /// Always throws, because the requested change did not happen. `dataDiffers`: the old program does not change that.
+    func takeBack(
+        _ held: Held, _ name: String, _ names: [String], _ wayBack: WayBack, _ reason: String, dataDiffers: Bool = false
+    ) async throws(FleetFailure) {
+        let former = ArtifactManifest.version(ofSlot: wayBack.slot)
+        if inventory.engine.program != nil, case let level = await fleet.engines.clusterVersion(),
+            let obstacle = EtcdStep(from: [name: level], to: [name: former], cluster: level).obstacle
+        {
+            throw FleetFailure(code: 4, text: "\(reason). It keeps its program: \(obstacle)")
+        }
+        events.tell(name, "\(reason); \(wayBack.slot) is restored")
+        var isDown = false
+        do throws(FleetFailure) { try await restart(held, name, names, into: wayBack.slot) } catch {
+            // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
+            isDown = error.isHopeless && error.text.contains(Self.differingData)
+            guard isDown else {
+                throw FleetFailure(code: 4, text: "\(reason); and it does not start with its old program, either: \(error.text)")
+            }
+        }
+        do throws(FleetFailure) { try await fleet.order(LeadBack(to: wayBack.before), held, on: name) } catch {
+            throw FleetFailure(code: 4, text: "\(reason). It runs \(wayBack.slot) again, but covey rollback is set wrong: \(error.text)")
+        }
+        let seen = await agents.observe(names, cluster)
+        let changed = names.filter { other in other != name && seen[other].map { $0.runningSlot != wayBack.slot } == true }
+        let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) keep the new one; covey rollback returns to the old one"
+        let still = dataDiffers ? ". Its data still differs" : ""
+        let data = isDown ? ", but does not start on data that differs from that of the others" : still
+        let advice = data.isEmpty ? "" : ". Replace it: covey member replace \(name) ANOTHER-HOST"
+        let state = isDown ? "has" : "runs"
+        throw FleetFailure(text: "\(reason). \(name) \(state) the program it had before\(data)\(rest)\(advice)", isTakenBack: true)
+    }
+
+    // MARK: Looking
+
+    private func looks(at hosts: [Inventory.Host]) async -> [String: CanaryWatch.Look] {
+        let views = await fleet.members(hosts)
+        let looks = await hosts.sideBySide { [self] host -> CanaryWatch.Look in
+            let view = views[host.name]
+            var look = CanaryWatch.Look(isHealthy: view?.isHealthy == true && (views.lag(of: host.name) ?? .max) <= MemberView.lagMax)
+            look.alarms = Set(view?.facts?.errors ?? [])
+            guard look.isHealthy else { return look }
+            // These reads need a majority, like those of clients.
+            let request = JSONValue.object([.init("key", .string(Base64.encode([0]))), .init("count_only", .bool(true))])
+            for _ in 0..<Self.requests {
+                let asked = Clock.monotonic()
+                guard case .success(let answer) = await gateway.ask(host.address, host.clientPort, "/v3/kv/range", request),
+                    answer.status == 200
+                else {
+                    look.lost += 1
+                    continue
+                }
+                look.delays.append(Clock.monotonic() - asked)
+            }
+            if case .success(let page) = await gateway.ask(host.address, host.clientPort, "/metrics"), page.status == 200 {
+                let counts = CallCounts(page: String(decoding: page.body, as: UTF8.self))
+                (look.calls, look.failures) = (counts.calls, counts.failures)
+            }
+            return look
+        }
+        return Dictionary(uniqueKeysWithValues: zip(hosts.map(\.name), looks))
+    }
+
+    /// The hashes of healthy members at one revision.
+    private func dataHashes() async -> [String: String] {
+        let view = await fleet.look()
+        guard let ledger = view.ledger else { return [:] }
+        let facts = await fleet.gateSight.facts(GateContext(inventory: inventory, ledger: ledger, gates: [.hash]), view, isSecondLook: true)
+        let hashes = facts.voters.compactMapValues(\.hash)
+        // A member that has compacted further hashes less, which says nothing about its data.
+        return Set(hashes.values.map(\.compacted)).count == 1 ? hashes.mapValues(\.value) : [:]
+    }
+}

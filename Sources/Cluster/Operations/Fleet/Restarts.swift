@@ -1,0 +1,174 @@
+// Restarts members one after the other, each only while enough others keep the cluster running.
+
+import Inventory
+import JSON
+import Planner
+import Protobuf
+
+package struct Restarts: FleetPart {
+    package let fleet: Fleet
+
+    /// Restarts the members whose settings have changed since they started, according to their agents. The files are already in
+    /// place by then, so a gate that does not pass stops the operation midway.
+    package func restartChanged(_ held: Held, _ ledger: Ledger) async throws(FleetFailure) {
+        let view = await fleet.look()
+        let changed = ledger.members.map(\.name).filter { view.agents[$0]?.needsRestart == true }
+        guard !changed.isEmpty else { return events.tell("no setting has changed for which a member must be restarted") }
+        let context = GateContext(inventory: inventory, ledger: ledger, gates: Gate.rolling)
+        do throws(FleetFailure) {
+            try await fleet.pass(context, Overrides(recorded: held.operation.arguments), view)
+            try await roll(held, only: nil, among: Set(changed))
+        } catch {
+            throw FleetFailure(
+                code: 4, text: "\(changed.joined(separator: ", ")) run with their earlier settings: \(error.text)")
+        }
+    }
+
+    /// Which program the restarted members run.
+    package enum Destination: Sendable {
+        /// The inventory's program, or the one of each host's package. All hosts get it before the first member is touched.
+        case inventory
+        /// Existing version slots. The first member that changes is watched for this long.
+        case staged([String: String], canary: Duration)
+        /// The program that each member had before, which has proven itself already.
+        case former([String: String])
+    }
+
+    /// Restarts unhealthy members first, then followers, and the leader last, but never while another member is down. `among`: the
+    /// only members that may be restarted. `except`: members that are skipped if they are healthy.
+    package func roll(
+        _ held: Held, only: String?, among: Set<String>? = nil, except: Set<String> = [], into destination: Destination = .inventory
+    ) async throws(FleetFailure) {
+        let view = await fleet.look()
+        let ledger = try view.activeLedger()
+        let names = ledger.members.map(\.name)
+        let leader = names.first { view.members[$0]?.facts?.isLeader == true }
+        let order = try order(names, leader, view, only: only, among: among, except: except)
+        let progress = Progress(fleet, held.operation.id, order.count)
+        var (slots, canary): ([String: String], Duration?) = ([:], nil)
+        switch destination {
+        case .inventory: slots = try await fleet.programs.stage(held, order)
+        case .staged(let there, let first): (slots, canary) = (there, first)
+        case .former(let there): slots = there
+        }
+        try await refuseRelease(order, slots, view)
+        for name in order {
+            let slot = slots[name]
+            let wayBack = try await wayBack(of: name, view.agents[name], from: slot, destination)
+            let what = (name == leader ? "the leader, after handing over" : "follower") + (slot.map { ", \($0)" } ?? "")
+            let proof = canary ?? soak
+            try await progress.run("restart \(name)", what) { () async throws(FleetFailure) in
+                guard let wayBack else { return try await self.restart(held, name, names, into: slot) }
+                do throws(FleetFailure) { try await self.restart(held, name, names, into: slot) } catch {
+                    // A member that keeps crashing with a new program has had its chance.
+                    guard error.isHopeless else { throw error }
+                    try await self.takeBack(held, name, names, wayBack, error.text)
+                }
+                try await self.prove(held, name, names, for: proof, wayBack)
+            }
+            if wayBack != nil {
+                canary = nil
+            } else if name != order.last {
+                try await fleet.rest(soak)
+            }
+        }
+    }
+
+    /// Upstream's releases do not follow each other at will.
+    private func refuseRelease(_ names: [String], _ slots: [String: String], _ view: View) async throws(FleetFailure) {
+        guard inventory.engine.program != nil else { return }
+        var wanted = slots.mapValues(ArtifactManifest.version(ofSlot:))
+        if inventory.installedProgram != nil {
+            for name in names { wanted[name] = try await fleet.describe(name).facts.engineVersion }
+        }
+        let running = view.members.compactMapValues { $0.facts?.version }
+        let step = EtcdStep(from: running, to: wanted, cluster: await fleet.engines.clusterVersion())
+        if let obstacle = step.obstacle { throw FleetFailure(code: 3, text: "ENGINE: \(obstacle)\nNo member was restarted.") }
+        if let note = step.note { events.tell("! \(note)") }
+    }
+
+    /// The order of restarts. Refuses when one more member down would be too many.
+    func order(
+        _ names: [String], _ leader: String?, _ view: View, only: String?, among: Set<String>?, except: Set<String>
+    ) throws(FleetFailure) -> [String] {
+        let unhealthy = names.filter { view.members[$0]?.isHealthy != true }
+        guard unhealthy.count <= 1 else {
+            throw FleetFailure(
+                code: 3, text: "MARGIN: \(unhealthy.joined(separator: ", ")) are not healthy; nothing is restarted")
+        }
+        let healthyAfterOneLess = names.count - unhealthy.count - 1
+        guard names.count == 1 || !unhealthy.isEmpty || healthyAfterOneLess >= names.count / 2 + 1 else {
+            throw FleetFailure(code: 3, text: "MARGIN: with one member down there is no quorum")
+        }
+        var order = unhealthy + names.filter { !unhealthy.contains($0) && $0 != leader } + (leader.map { [$0] } ?? [])
+        var seen: Set<String> = []
+        order = order.filter { seen.insert($0).inserted }
+        if let only { order = order.filter { $0 == only } }
+        if let among {
+            order = order.filter { among.contains($0) }
+            if let broken = unhealthy.first, !among.contains(broken) {
+                throw FleetFailure(code: 3, text: "MARGIN: \(broken) is not healthy; no other is restarted")
+            }
+        }
+        guard !order.isEmpty else { throw FleetFailure(code: 2, text: "\(only ?? "") is not a member") }
+        if let only, let broken = unhealthy.first, broken != only {
+            throw FleetFailure(code: 3, text: "MARGIN: \(broken) is not healthy; restart it first")
+        }
+        let done = order.filter { except.contains($0) && !unhealthy.contains($0) }
+        if !done.isEmpty { events.tell("restarted before: \(done.joined(separator: ", "))") }
+        return order.filter { !done.contains($0) }
+    }
+
+    /// The hosts on which this operation completed a step before it stopped, according to their journals, in the order of
+    /// completion.
+    package func done(_ held: Held, _ step: String = "restart") async -> [String] {
+        var found: [(time: Int64, host: String)] = []
+        for name in held.hosts {
+            let request = AgentPB.ReadJournalRequest(cluster: cluster, limit: 200)
+            // A member that does not answer is restarted again, which does no harm.
+            let answer: AgentPB.ReadJournalResponse? = try? await agents.call(name, RPC.Agent.readJournal, request, seconds: 4)
+            let times = (answer?.records ?? []).compactMap { record -> Int64? in
+                guard let json = try? JSONValue(parsing: record), json["op"]?.string == held.operation.id, json["step"]?.string == step,
+                    json["phase"]?.string == "done"
+                else { return nil }
+                return json["time"]?.int64 ?? 0
+            }
+            if let last = times.max() { found.append((last, name)) }
+        }
+        return found.sorted { ($0.time, $0.host) < ($1.time, $1.host) }.map(\.host)
+    }
+
+    func restart(_ held: Held, _ name: String, _ names: [String], into slot: String?) async throws(FleetFailure) {
+        try await relieve(name, names)
+        let before = await agents.observe([name], cluster)[name]?.unit?.mainProcess ?? 0
+        try await fleet.programs.activate(held, name, slot)
+        try await fleet.control(held, [name], [.restart])
+        try await comesBack(name, names, after: before)
+    }
+
+    /// Makes sure that the cluster can do without the member: enough others must be healthy, and one of them takes over the
+    /// leadership.
+    func relieve(_ name: String, _ names: [String]) async throws(FleetFailure) {
+        let others = inventory.hosts.filter { names.contains($0.name) && $0.name != name }
+        let healthy = await fleet.members(others).filter(\.value.isHealthy).map(\.key)
+        let me = try fleet.host(name)
+        let isUp = await fleet.members([me])[name]?.isHealthy == true
+        guard healthy.count >= names.count / 2 + 1 || names.count == 1 || !isUp else {
+            throw FleetFailure(code: 4, text: "MARGIN: only \(healthy.count) others are healthy; \(name) is left alone")
+        }
+        if names.count > 1 { try await fleet.leadership.moveAway(from: name, to: healthy) }
+    }
+
+    /// Waits until the member runs as a new process, is healthy and has caught up.
+    func comesBack(_ name: String, _ names: [String], after before: Int32) async throws(FleetFailure) {
+        let hosts = inventory.hosts.filter { names.contains($0.name) }
+        try await fleet.wait(seconds: 120, "\(name) does not come back", of: name, endsMax: CanaryWatch.endsMax) { [self] in
+            guard let unit = await agents.observe([name], cluster, isPatient: false)[name]?.unit, unit.active == "active",
+                unit.mainProcess != before, unit.mainProcess != 0
+            else { return false }
+            let views = await fleet.members(hosts)
+            guard views[name]?.isHealthy == true, let lag = views.lag(of: name) else { return false }
+            return lag <= MemberView.lagMax
+        }
+    }
+}

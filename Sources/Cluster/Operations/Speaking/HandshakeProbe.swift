@@ -1,0 +1,155 @@
+// Makes a TLS handshake like any client, to see which certificate a port shows and whether it accepts ours. It may block up to its
+// time limit, so it runs on threads that may wait.
+
+import Crypto
+import Glibc
+import Linux
+import Primitives
+import TLS
+
+package struct HandshakeProbe: Sendable {
+    /// The authorities that are trusted, and the certificate that is shown.
+    package var trustedCA: String
+    package var certificate: String
+    package var key: String
+    package var limit: UInt64 = 3_000_000_000
+    /// For agents, which speak nothing but HTTP/2.
+    package var speaksHTTP2 = false
+    /// False to accept any certificate, just to see it.
+    package var verifies = true
+
+    package init(
+        trustedCA: String, certificate: String, key: String, limit: UInt64 = 3_000_000_000, speaksHTTP2: Bool = false, verifies: Bool = true
+    ) {
+        self.trustedCA = trustedCA
+        self.certificate = certificate
+        self.key = key
+        self.limit = limit
+        self.speaksHTTP2 = speaksHTTP2
+        self.verifies = verifies
+    }
+
+    package struct Failure: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        /// The connection ended without an alert or an answer. A refused certificate looks different.
+        package var isLost = false
+    }
+
+    /// What the other side reveals about itself in a handshake.
+    package struct Met {
+        package var certificate: Certificate
+        /// The subjects of the authorities that it accepts; empty when it asks for no certificate.
+        package var takes: [String]
+    }
+
+    /// A single lost connection says nothing about certificates. Only the third one in a row is an error.
+    package func meetPatiently(_ host: String, _ port: Int, name: String) throws(Failure) -> Met {
+        for _ in 0..<2 {
+            do throws(Failure) { return try meet(host, port, name: name, confirmed: true) } catch {
+                if !error.isLost { throw error }
+            }
+        }
+        return try meet(host, port, name: name, confirmed: true)
+    }
+
+    package func shakePatiently(_ host: String, _ port: Int, name: String) throws(Failure) -> Certificate {
+        try meetPatiently(host, port, name: name).certificate
+    }
+
+    package func shake(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Certificate {
+        try meet(host, port, name: name, confirmed: confirmed).certificate
+    }
+
+    /// `name`: the expected name; `host`: the address to connect to. `confirmed`: also wait until the other side has accepted our
+    /// certificate, which TLS 1.3 shows only in the first answer.
+    private func meet(_ host: String, _ port: Int, name: String, confirmed: Bool) throws(Failure) -> Met {
+        var configuration = TLSConfiguration.client(
+            trustedCA: trustedCA.isEmpty ? nil : trustedCA, certificate: certificate, key: key, insecureSkipVerify: !verifies)
+        configuration.applicationProtocols = [speaksHTTP2 ? "h2" : "http/1.1"]
+        let context: TLSContext
+        do throws(TLSError) { context = try TLSContext(configuration) } catch { throw Failure(description: "\(error)") }
+        let descriptor: Int32
+        do throws(SystemError) {
+            guard let address = try SocketAddress.resolve(host: host, port: String(port)).first else {
+                throw SystemError("resolve", host, code: ENOENT)
+            }
+            descriptor = try Socket.connect(address)
+        } catch { throw Failure(description: "\(error.reason)") }
+        defer { close(descriptor) }
+        var wire = Wire(descriptor: descriptor, end: Clock.monotonic() + limit)
+        try wire.wait(POLLOUT)
+        let problem = Socket.pendingError(descriptor)
+        guard problem == 0 else { throw Failure(description: SystemError("connect", host, code: problem).reason) }
+        let session = context.makeClientSession(host: name)
+        session.start(cipher: &wire.cipher)
+        while !session.isEstablished { try wire.exchange(session) }
+        if confirmed {
+            let request =
+                speaksHTTP2
+                ? Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + Self.emptySettings
+                : Array("GET /version HTTP/1.1\r\nHost: \(name)\r\nConnection: close\r\n\r\n".utf8)
+            guard session.seal(request.rawSpan, cipher: &wire.cipher) else {
+                throw Failure(description: session.failure ?? "the connection ended")
+            }
+            while wire.plain.isEmpty { try wire.exchange(session) }
+        }
+        guard let shown = session.peerCertificate() else { throw Failure(description: "shows no certificate") }
+        return Met(certificate: shown, takes: session.acceptedAuthorities)
+    }
+
+    /// An HTTP/2 frame: length, type, flags and stream.
+    private static let emptySettings: [UInt8] = [0, 0, 0, 4, 0, 0, 0, 0, 0]
+
+    private struct Wire {
+        let descriptor: Int32
+        let end: UInt64
+        var cipher: [UInt8] = []
+        var plain: [UInt8] = []
+        private var buffer = [UInt8](repeating: 0, count: 16384)
+
+        init(descriptor: Int32, end: UInt64) {
+            self.descriptor = descriptor
+            self.end = end
+        }
+
+        /// Sends the pending bytes, then reads the answer.
+        mutating func exchange(_ session: TLSSession) throws(Failure) {
+            try send()
+            try wait(POLLIN)
+            let count = unsafe read(descriptor, &buffer, buffer.count)
+            if count < 0 && (errno == EAGAIN || errno == EINTR) { return }
+            guard count > 0 else {
+                throw count == 0
+                    ? Failure(description: "the connection was closed", isLost: true)
+                    : Failure(description: SystemError("read", "").reason)
+            }
+            let goesOn = session.receive(Array(buffer[..<count]).rawSpan, plain: &plain, cipher: &cipher)
+            guard goesOn || !plain.isEmpty else {
+                // Sends the alert with the reason, in case the other side still listens.
+                try send()
+                throw Failure(description: session.failure ?? "the connection was closed")
+            }
+        }
+
+        private mutating func send() throws(Failure) {
+            var sent = 0
+            while sent < cipher.count {
+                try wait(POLLOUT)
+                let count = unsafe cipher.withUnsafeBytes {
+                    unsafe Glibc.send(descriptor, $0.baseAddress! + sent, $0.count - sent, Int32(MSG_NOSIGNAL))
+                }
+                guard count > 0 else { throw Failure(description: SystemError("send", "").reason) }
+                sent += count
+            }
+            cipher = []
+        }
+
+        func wait(_ events: Int32) throws(Failure) {
+            let now = Clock.monotonic()
+            var wish = pollfd(fd: descriptor, events: Int16(events), revents: 0)
+            guard now < end, unsafe poll(&wish, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
+                throw Failure(description: "no answer in time")
+            }
+        }
+    }
+}

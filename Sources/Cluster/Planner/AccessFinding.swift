@@ -1,0 +1,145 @@
+// Who changed a key last: the question to a host, and what the access log of its member has.
+
+import JSON
+import Primitives
+
+package struct WhoChanged: HostOrder {
+    package static let name = "who-changed"
+
+    /// Zero: the last change of the key, whichever it was.
+    package var revision: Int64
+    package var key: [UInt8]
+
+    package init(revision: Int64, key: [UInt8]) {
+        self.revision = revision
+        self.key = key
+    }
+
+    package init?(_ json: JSONValue) {
+        guard let revision = json["revision"]?.int64, let key = json["key"]?.string.flatMap({ Base64.decode($0.utf8) }) else { return nil }
+        self.init(revision: revision, key: key)
+    }
+
+    package var json: JSONValue {
+        .object([.init("revision", .number(revision)), .init("key", .string(Base64.encode(key)))])
+    }
+}
+
+/// What the access log of one member says.
+package struct AccessFinding: Sendable, Equatable {
+    /// Where the log is; empty: the member keeps none.
+    package var place = ""
+    /// The line that tells of the change.
+    package var line: JSONValue?
+    /// When the oldest line was written, if that is known.
+    package var since: String?
+    /// Why nobody looked into it.
+    package var trouble: String?
+
+    package init(place: String = "", line: JSONValue? = nil, since: String? = nil, trouble: String? = nil) {
+        self.place = place
+        self.line = line
+        self.since = since
+        self.trouble = trouble
+    }
+
+    package init(_ json: JSONValue) {
+        place = json["place"]?.string ?? ""
+        line = json["line"].flatMap { $0 == .null ? nil : $0 }
+        since = json["since"]?.string
+        trouble = json["trouble"]?.string
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("place", .string(place)), .init("line", line ?? .null), .init("since", since.map { .string($0) } ?? .null),
+            .init("trouble", trouble.map { .string($0) } ?? .null),
+        ])
+    }
+
+    var isSeen: Bool { trouble == nil && !place.isEmpty }
+
+    fileprivate var absence: String {
+        if let trouble { return trouble }
+        if place.isEmpty { return "it keeps no access log (spec.server.accessLog in the inventory)" }
+        return "nothing in \(place)" + (since.map { ", which begins at \($0)" } ?? "")
+    }
+}
+
+/// What the cluster and the members' logs say together.
+package struct AccessStory: Sendable {
+    /// A key as it is now.
+    package struct Current: Sendable {
+        package var revision: Int64
+        package var created: Int64
+        package var version: Int64
+        package var lease: Int64
+
+        package init(revision: Int64, created: Int64, version: Int64, lease: Int64) {
+            (self.revision, self.created, self.version, self.lease) = (revision, created, version, lease)
+        }
+    }
+
+    package var name: String
+    /// Nil: there is no such key, or the cluster does not say.
+    package var current: Current?
+    /// Why it does not.
+    package var silence: String?
+    /// In the order of the inventory's hosts.
+    package var findings: [(host: String, finding: AccessFinding)]
+
+    package init(name: String, current: Current?, silence: String?, findings: [(host: String, finding: AccessFinding)]) {
+        self.name = name
+        self.current = current
+        self.silence = silence
+        self.findings = findings
+    }
+
+    /// The last change that a log tells of.
+    package var change: (host: String, line: JSONValue)? {
+        let all = findings.compactMap { host, finding in finding.line.map { (host: host, line: $0) } }
+        return all.max { ($0.line["revision"]?.int64 ?? 0) < ($1.line["revision"]?.int64 ?? 0) }
+    }
+
+    package var text: String {
+        var out = name + "\n"
+        if let current {
+            out += "  revision \(current.revision), version \(current.version), created at revision \(current.created)"
+            out += current.lease == 0 ? "\n" : ", with lease \(String(UInt64(bitPattern: current.lease), radix: 16))\n"
+        } else {
+            out += silence.map { "  The cluster does not say what it is now: \($0)\n" } ?? "  There is no such key now.\n"
+        }
+        guard let (host, line) = change else { return out + "Nobody knows who changed it last:\n" + absences(findings) }
+        out += told(host, line)
+        // A revision has one maker. Without one a newer change may be where nobody could look.
+        let unseen = findings.filter { !$0.finding.isSeen }
+        if current == nil && !unseen.isEmpty { out += "A newer change may be told where nobody looked:\n" + absences(unseen) }
+        return out
+    }
+
+    private func told(_ host: String, _ line: JSONValue) -> String {
+        func text(_ name: String) -> String { line[name]?.string ?? "" }
+        let isDeletion = line["keys"]?.array?.contains { $0["delete"] != nil } ?? false
+        let deed = current != nil ? "written" : silence != nil ? "last changed" : isDeletion ? "deleted" : "last written"
+        let names = [("user", text("user")), ("certificate", text("certificate"))].filter { !$0.1.isEmpty }.map { "\($0) \($1)" }
+        let who =
+            text("call") == "LeaseExpired" ? "nobody: its lease ended" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
+        var out = "\(deed) by \(who), from \(text("from"))\n"
+        out += "  \(text("ts")), revision \(line["revision"]?.int64 ?? 0), \(text("call")) through \(host)\n"
+        if deed == "last written" { out += "  Who deleted it is not recorded.\n" }
+        return out
+    }
+
+    private func absences(_ findings: [(host: String, finding: AccessFinding)]) -> String {
+        findings.map { "  \($0.host): \($0.finding.absence)\n" }.joined()
+    }
+
+    package var json: JSONValue {
+        .object([
+            .init("schemaVersion", .number(1)), .init("key", .string(name)),
+            .init("revision", current.map { .number($0.revision) } ?? .null), .init("silence", silence.map { .string($0) } ?? .null),
+            .init("change", change.map { .object([.init("through", .string($0.host))] + ($0.line.members ?? [])) } ?? .null),
+            .init("members", .array(findings.map { .object([.init("host", .string($0.host))] + ($0.finding.json.members ?? [])) })),
+        ])
+    }
+}

@@ -1,0 +1,140 @@
+// A running server of etcd, by what it was started with: its words, its variables and its file of settings. A unit or a manifest only
+// says what the next start would be.
+//
+//     etcd --config-file F      F alone counts
+//     etcd --name a             else flags, and behind them ETCD_NAME=b
+
+import JSON
+import Primitives
+
+package struct EtcdProcess: Sendable, Equatable {
+    /// Who started it, and can stop it.
+    package enum Keeper: Sendable, Equatable {
+        /// A service of systemd that is this server and nothing else.
+        case unit(String)
+        /// A static pod of the kubelet.
+        case pod
+        /// Something that runs more than this server, or is no service: `k0scontroller.service`.
+        case other(String)
+    }
+
+    package var program: String
+    /// Without the program's own name.
+    package var arguments: [String]
+    /// `ETCD_NAME=kv1`: those variables only.
+    package var environment: [String]
+    /// Of its file, by path: `client-transport-security.cert-file`. Nil: there is none.
+    package var file: [String: String]?
+    /// Lines of /proc/PID/cgroup.
+    package var controlGroups: [String]
+    /// Its parent is process 1: it is what its service runs.
+    package var isMain: Bool
+    /// Why something of it could not be read; empty: all was.
+    package var problem = ""
+
+    package init(
+        program: String, arguments: [String], environment: [String] = [], file: [String: String]? = nil, controlGroups: [String] = [],
+        isMain: Bool = true, problem: String = ""
+    ) {
+        self.program = program
+        self.arguments = arguments
+        self.environment = environment
+        self.file = file
+        self.controlGroups = controlGroups
+        self.isMain = isMain
+        self.problem = problem
+    }
+
+    // MARK: What it was told
+
+    /// By flag, without dashes.
+    package var settings: [String: String] {
+        if let file {
+            return Dictionary(file.map { (Self.flag($0.key), $0.value) }, uniquingKeysWith: { first, _ in first })
+        }
+        var found: [String: String] = [:]
+        for line in environment {
+            guard let equals = line.firstIndex(of: "="), line.hasPrefix("ETCD_") else { continue }
+            let name = line[..<equals].dropFirst(5).lowercased().replacing("_", with: "-")
+            // Empty is not set, for etcd as well.
+            if line.index(after: equals) != line.endIndex { found[name] = String(line[line.index(after: equals)...]) }
+        }
+        return found.merging(flags) { _, flag in flag }
+    }
+
+    /// The path of its file of settings.
+    package var filePath: String? {
+        flags["config-file"] ?? environment.first { $0.hasPrefix("ETCD_CONFIG_FILE=") }.map { String($0.dropFirst(17)) }
+    }
+
+    private var flags: [String: String] {
+        var found: [String: String] = [:]
+        var rest = arguments[...]
+        while let word = rest.popFirst() {
+            guard word.hasPrefix("-") else { continue }
+            let flag = word.drop { $0 == "-" }
+            if let equals = flag.firstIndex(of: "=") {
+                found[String(flag[..<equals])] = String(flag[flag.index(after: equals)...])
+            } else if let next = rest.first, !next.hasPrefix("-") {
+                found[String(flag)] = next
+                rest.removeFirst()
+            } else {
+                found[String(flag)] = "true"
+            }
+        }
+        return found
+    }
+
+    /// `peer-transport-security.cert-file` is `--peer-cert-file`.
+    private static func flag(_ path: String) -> String {
+        let parts = path.split(separator: ".", maxSplits: 1).map(String.init)
+        guard parts.count == 2 else { return path }
+        switch parts[0] {
+        case "client-transport-security": return parts[1]
+        case "peer-transport-security": return parts[1] == "crl-file" ? "peer-crl-file" : "peer-" + parts[1]
+        default: return path
+        }
+    }
+
+    // MARK: Who runs it
+
+    package var keeper: Keeper {
+        let paths = controlGroups.compactMap { $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false).last }
+        if paths.contains(where: { $0.contains("kubepods") }) { return .pod }
+        for path in paths {
+            guard let unit = path.split(separator: "/").last(where: { $0.hasSuffix(".service") || $0.hasSuffix(".scope") }) else {
+                continue
+            }
+            return unit.hasSuffix(".service") && isMain ? .unit(String(unit)) : .other(String(unit))
+        }
+        return .other("no service")
+    }
+
+    // MARK: As it comes from a host
+
+    package var json: JSONValue {
+        var members: [JSONValue.Member] = [
+            .init("program", .string(program)), .init("arguments", .array(arguments.map { .string($0) })),
+            .init("environment", .array(environment.map { .string($0) })),
+            .init("controlGroups", .array(controlGroups.map { .string($0) })), .init("isMain", .bool(isMain)),
+            .init("problem", .string(problem)),
+        ]
+        if let file {
+            members.append(.init("file", .object(file.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) })))
+        }
+        return .object(members)
+    }
+
+    package init?(_ json: JSONValue) {
+        func texts(_ name: String) -> [String]? { json[name]?.array?.compactMap(\.string) }
+        guard let program = json["program"]?.string, let arguments = texts("arguments"), let environment = texts("environment"),
+            let controlGroups = texts("controlGroups"), let isMain = json["isMain"]?.bool
+        else { return nil }
+        let file = json["file"]?.members.map { members in
+            Dictionary(members.map { ($0.name, $0.value.string ?? "") }, uniquingKeysWith: { first, _ in first })
+        }
+        self.init(
+            program: program, arguments: arguments, environment: environment, file: file, controlGroups: controlGroups, isMain: isMain,
+            problem: json["problem"]?.string ?? "")
+    }
+}

@@ -1,0 +1,82 @@
+// The text that is signed for a program. It contains the program's SHA-256, so the signature can be checked before a byte of the
+// program is sent.
+//
+//     covey-artifact 1
+//     engine covey
+//     version 0.5.0
+//     platform linux/x86_64
+//     size 17367128
+//     sha256 9b1f...
+
+import Inventory
+import Primitives
+
+package struct ArtifactManifest: Sendable, Equatable {
+    package static let first = "covey-artifact 1"
+    /// The largest program that is accepted.
+    package static let sizeMax: UInt64 = 1 << 30
+
+    /// `covey` or `etcd`.
+    package var engine: String
+    package var version: String
+    package var platform: String
+    package var size: UInt64
+    package var sha256: String
+
+    package init(engine: String, version: String, platform: String, size: UInt64, sha256: String) {
+        self.engine = engine
+        self.version = version
+        self.platform = platform
+        self.size = size
+        self.sha256 = sha256
+    }
+
+    package var text: String {
+        "\(Self.first)\nengine \(engine)\nversion \(version)\nplatform \(platform)\nsize \(size)\nsha256 \(sha256)\n"
+    }
+
+    /// Nil when the text is not a manifest. Only one spelling is accepted, so that two readers never understand it differently.
+    package init?(_ bytes: [UInt8]) {
+        guard bytes.count < 1024 else { return nil }
+        let lines = String(decoding: bytes, as: UTF8.self).split(separator: "\n", omittingEmptySubsequences: false)
+        let names = ["engine", "version", "platform", "size", "sha256"]
+        guard lines.count == names.count + 2, lines[0] == Self.first, lines[6].isEmpty else { return nil }
+        var values: [String] = []
+        for (name, line) in zip(names, lines.dropFirst()) {
+            guard line.hasPrefix(name + " ") else { return nil }
+            values.append(String(line.dropFirst(name.count + 1)))
+        }
+        guard let size = UInt64(values[3]), size > 0, size <= Self.sizeMax else { return nil }
+        self.init(engine: values[0], version: values[1], platform: values[2], size: size, sha256: values[4])
+        guard Array(text.utf8) == bytes, engine == "covey" || engine == "etcd", Self.isVersion(version),
+            values[4].utf8.count == 64, Hexadecimal.decode(sha256) != nil, sha256 == sha256.lowercased()
+        else { return nil }
+    }
+
+    /// The version becomes the name of a folder.
+    package static func isVersion(_ text: String) -> Bool {
+        guard let first = text.utf8.first, (0x30...0x39).contains(first), text.utf8.count <= 40 else { return false }
+        return text.utf8.allSatisfy { byte in
+            switch byte {
+            case 0x30...0x39, 0x41...0x5a, 0x61...0x7a, 0x2d, 0x2e, 0x2b, 0x7e: true
+            default: false
+            }
+        }
+    }
+
+    /// The name of the folder in which the program is installed.
+    package var slot: String { "\(version)-\(sha256.prefix(12))" }
+
+    package static func version(ofSlot name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }
+
+    /// Reads engine and version from the first line of `PROGRAM --version`; nil for any other program.
+    package static func engine(saying line: Substring) -> (engine: String, version: String)? {
+        if line.hasPrefix("covey ") {
+            let version = String(line.dropFirst(6).prefix { $0 != " " })
+            return isVersion(version) ? ("covey", version) : nil
+        }
+        guard line.hasPrefix("etcd Version: ") else { return nil }
+        let version = String(line.dropFirst(14))
+        return isVersion(version) ? ("etcd", version) : nil
+    }
+}

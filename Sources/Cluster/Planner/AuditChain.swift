@@ -1,0 +1,159 @@
+// Checks an audit log. Each line is a record that begins with the SHA-256 of the rest and contains the hash of the record before. A
+// record that was changed, removed or inserted is found and named. Only somebody who remembers an earlier hash (the anchor) can
+// notice that the end was cut off or that the whole log was rewritten.
+//
+//     5f0c...e1 {"n":12,"time":1760000000,"host":"kv1","cluster":"main",...,"previous":"91ab...07"}
+//
+// Each record names its host and its cluster. The log of one host, copied onto another, is therefore not taken for that host's own.
+
+import Formats
+import JSON
+import Primitives
+
+package struct AuditChain: Sendable {
+    package struct Broken: Error, Equatable, Sendable, CustomStringConvertible {
+        package var record: UInt64
+        package var place: String
+        package var what: String
+
+        package var description: String { "record \(record) (\(place)): \(what)" }
+    }
+
+    package static let start = String(repeating: "0", count: 64)
+
+    /// A record whose number and hash are already known, for example from an earlier check.
+    package struct Anchor: Sendable, Equatable {
+        package var record: UInt64
+        package var hash: String
+
+        package init(record: UInt64, hash: String) {
+            self.record = record
+            self.hash = hash
+        }
+    }
+
+    /// Whose log it is.
+    package struct Owner: Sendable, Equatable {
+        package var host: String
+        package var cluster: String
+
+        package init(host: String, cluster: String) {
+            self.host = host
+            self.cluster = cluster
+        }
+    }
+
+    /// The number of the next record.
+    package private(set) var count: UInt64 = 0
+    /// The hash of the last record; nil while no record was read from a log whose beginning was removed.
+    package private(set) var head: String? = AuditChain.start
+    /// The number of the first record that still exists.
+    package private(set) var first: UInt64?
+    package private(set) var broken: Broken?
+    /// The number of bytes after the last whole record, which a crash may leave.
+    package private(set) var torn = 0
+    /// The number of bytes that the whole records of the last file take up.
+    package private(set) var whole = 0
+    /// Records about the log itself, as text.
+    package private(set) var remarks: [String] = []
+    /// The number of the last journal record that was copied; -1 before the first.
+    package private(set) var journal: Int64 = -1
+    private var anchor: Anchor?
+    private var pruned: UInt64?
+    private var owner: Owner?
+
+    /// `owner`: nil for a copy of which nobody knows whose it is. It is then that of the first record's host.
+    package init(of owner: Owner? = nil, anchor: Anchor? = nil) {
+        self.owner = owner
+        self.anchor = anchor
+    }
+
+    package static func name(_ segment: UInt64) -> String {
+        let digits = String(segment)
+        return "audit-\(String(repeating: "0", count: max(0, 16 - digits.count)))\(digits).log"
+    }
+
+    package static func segment(_ name: String) -> UInt64? {
+        guard name.hasPrefix("audit-"), name.hasSuffix(".log"), name.utf8.count == 26 else { return nil }
+        return UInt64(name.dropFirst(6).dropLast(4))
+    }
+
+    /// The hash and the content of a line; nil when they do not match.
+    package static func read(_ line: some Collection<UInt8>) -> (hash: String, json: JSONValue)? {
+        guard line.count > 65 else { return nil }
+        let hash = String(decoding: line.prefix(64), as: UTF8.self)
+        let rest = Array(line.dropFirst(65))
+        guard hash == Hexadecimal.encode(SHA256.of(rest)), let json = try? JSONValue(parsing: rest) else { return nil }
+        return (hash, json)
+    }
+
+    /// Reads the files one by one, in order. After the first broken record it ignores the rest.
+    package mutating func take(segment: UInt64, _ bytes: [UInt8], isLast: Bool) {
+        guard broken == nil else { return }
+        if first == nil {
+            first = segment
+            count = segment
+            if segment > 0 { head = nil }
+        }
+        guard segment == count else {
+            return fail(Self.name(segment), "\(count) should come next: a file is missing, or there is one too many")
+        }
+        whole = 0
+        for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
+            if whole + line.count >= bytes.count { break }
+            guard take(line, "\(Self.name(segment)) line \(number + 1)") else { return }
+            whole += line.count + 1
+        }
+        torn = bytes.count - whole
+        if torn > 0 && !isLast { fail(Self.name(segment), "the file ends within it") }
+    }
+
+    private mutating func take(_ line: ArraySlice<UInt8>, _ place: String) -> Bool {
+        guard let (hash, json) = Self.read(line) else {
+            fail(place, "it does not match its hash")
+            return false
+        }
+        guard json["n"]?.uint64 == count else {
+            fail(place, "it says that it is record \(json["n"]?.uint64.map { String($0) } ?? "without a number")")
+            return false
+        }
+        // Records of older versions name no cluster.
+        let found = Owner(host: json["host"]?.string ?? "", cluster: json["cluster"]?.string ?? owner?.cluster ?? "")
+        if let owner, owner != found, !owner.cluster.isEmpty || owner.host != found.host {
+            fail(
+                place,
+                "it is of \(found.host) in cluster \(found.cluster), and this is the log of \(owner.host) in cluster \(owner.cluster)")
+            return false
+        }
+        owner = found
+        guard let previous = json["previous"]?.string, head == nil || previous == head else {
+            fail(place, "it does not follow the record before it")
+            return false
+        }
+        if let anchor, anchor.record == count, anchor.hash != hash {
+            fail(place, "it has changed since it was last checked (\(anchor.hash.prefix(12)) then)")
+            return false
+        }
+        if json["phase"]?.string == "log" { remarks.append("record \(count): \(json["result"]?.string ?? "")") }
+        if let until = json["until"]?.uint64 { pruned = max(pruned ?? 0, until) }
+        journal = json["journal"]?.int64 ?? journal
+        head = hash
+        count += 1
+        return true
+    }
+
+    /// Call this after the last file.
+    package mutating func end() {
+        guard broken == nil else { return }
+        if let first, first > 0, pruned != first {
+            broken = Broken(
+                record: 0, place: "before \(Self.name(first))", what: "older records are gone, but no record says that they were removed")
+        }
+        if let anchor, anchor.record >= count {
+            broken = Broken(
+                record: count, place: "the end", what: "record \(anchor.record) existed at the last check, and is gone")
+        }
+    }
+
+    private mutating func fail(_ place: String, _ what: String) { broken = Broken(record: count, place: place, what: what) }
+}

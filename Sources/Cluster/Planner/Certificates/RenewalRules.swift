@@ -1,0 +1,100 @@
+// Decides when a certificate is renewed, and what people are told before it expires. The caller supplies the time.
+//
+//     notBefore ------------------ due ---- begins -------- ending ---- notAfter
+//                fresh              (each host a little later)   \ the last tenth
+
+import CLI
+import Inventory
+
+package struct RenewalRules: Sendable, Equatable {
+    package enum Age: Sendable, Equatable { case fresh, due, ending, expired }
+
+    /// How long certificates are valid according to the inventory, in seconds.
+    package var lifetime: Int64
+    /// The share of its life after which a certificate is renewed.
+    package var renewAt: Double
+    /// The host's position in the inventory, from 0.
+    package var place: Int
+    package var count: Int
+
+    package init(lifetime: Int64, renewAt: Double, place: Int, count: Int) {
+        self.lifetime = lifetime
+        self.renewAt = renewAt
+        self.place = place
+        self.count = count
+    }
+
+    package init(_ inventory: Inventory, _ host: String) {
+        lifetime = inventory.leafLifetime / GoDuration.second
+        renewAt = inventory.renewAt
+        place = inventory.hosts.firstIndex { $0.name == host } ?? 0
+        count = max(1, inventory.hosts.count)
+    }
+
+    /// When a certificate is due, in seconds since 1970. This is counted back from its end, because its beginning is set back to
+    /// allow for clocks that differ. A certificate made before the inventory's lifetime was shortened is due as if it had the new
+    /// lifetime.
+    package func due(_ notBefore: Int64, _ notAfter: Int64) -> Int64 {
+        notAfter - Int64((Double(life(notBefore, notAfter)) * (1 - renewAt)).rounded())
+    }
+
+    /// When this host begins to renew. Each host has its own slot in a twentieth of the lifetime, and the serial number picks a
+    /// moment in that slot.
+    package func begins(_ notBefore: Int64, _ notAfter: Int64, serial: [UInt8]) -> Int64 {
+        let life = Double(life(notBefore, notAfter))
+        let spread = min(life * 0.05, life * (1 - renewAt) / 4)
+        let jitter = Double(serial.last ?? 0) / 256
+        return due(notBefore, notAfter) + Int64(spread * (Double(place) + jitter) / Double(count))
+    }
+
+    package func age(_ notBefore: Int64, _ notAfter: Int64, now: Int64) -> Age {
+        if now >= notAfter { return .expired }
+        if now >= notAfter - life(notBefore, notAfter) / 10 { return .ending }
+        return now >= due(notBefore, notAfter) ? .due : .fresh
+    }
+
+    /// Renewal waits while an operator's operation is under way or the cluster is paused, but never into the last tenth of the
+    /// lifetime.
+    package func mayBegin(_ age: Age, isBusy: Bool) -> Bool { !isBusy || age == .ending || age == .expired }
+
+    private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
+}
+
+/// Lets one host at a time renew its certificates, with a minute between two hosts. The agent that issues certificates asks here.
+package struct RenewalTurns: Sendable {
+    package static let turnSeconds: Int64 = 60
+
+    private var host = ""
+    private var until: Int64 = 0
+
+    package init() {}
+
+    /// Nil when the host may renew now; its turn then begins. Otherwise the host whose turn it is.
+    package mutating func begin(_ asking: String, now: Int64) -> String? {
+        if now < until && host != asking && until - now <= Self.turnSeconds { return host }
+        host = asking
+        until = now + Self.turnSeconds
+        return nil
+    }
+}
+
+/// The folders that hold certificates. They are named `tls-TIME-SERIAL`, and one of them is in use.
+package enum TLSGenerations {
+    package static let keptSeconds: Int64 = 86_400
+
+    package static func name(made: Int64, _ serial: String) -> String { "tls-\(made)-\(serial.prefix(8))" }
+
+    package static func made(_ name: String) -> Int64? {
+        let parts = name.split(separator: "-", omittingEmptySubsequences: false)
+        return parts.count == 3 && parts[0] == "tls" ? Int64(parts[1]) : nil
+    }
+
+    /// The folders that have been out of use for more than a day, counted from when the next one was made, or from their own end.
+    package static func old(_ names: [String], current: String, now: Int64) -> [String] {
+        let known = names.compactMap { name in made(name).map { (name: name, made: $0) } }.sorted { $0.made < $1.made }
+        return known.filter { one in
+            let end = known.first { $0.made > one.made }?.made ?? one.made
+            return one.name != current && now - end > keptSeconds
+        }.map(\.name)
+    }
+}

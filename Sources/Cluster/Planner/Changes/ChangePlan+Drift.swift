@@ -1,0 +1,95 @@
+// The steps of a plan that repair what somebody changed on a host: an edited file, a masked unit, missing certificates. Files are
+// repaired by the step that gives every host the inventory; everything else has a step of its own.
+
+import Inventory
+import Protobuf
+
+/// The repairs that a host needs besides having its files written.
+package struct Mending: Sendable, Equatable {
+    package var certificates = false
+    /// Whether its unit must be unmasked, enabled and started.
+    package var unit = false
+
+    package var words: String {
+        [certificates ? "new certificates" : nil, unit ? "enable and start its server" : nil].compactMap { $0 }.joined(separator: ", ")
+    }
+}
+
+extension ChangePlan {
+    package struct Difference: Sendable, Equatable {
+        package var host: String
+        package var found: AgentPB.HostDifference
+
+        /// Whether `covey apply` repairs this difference. Others come with their own remedy.
+        package var isMended: Bool { found.remedy.isEmpty }
+    }
+
+    package static func differences(_ ledger: Ledger, _ seen: [String: Seen]) -> [Difference] {
+        ledger.members.map(\.name).sorted().flatMap { name -> [Difference] in
+            guard let host = seen[name], host.hasAgent else { return [] }
+            return host.differences.map { Difference(host: name, found: $0) }
+        }
+    }
+
+    /// Refuses to plan while a file cannot be written, or while a member has lost its data, which no file can bring back.
+    package static func checkHosts(_ ledger: Ledger, except leaving: Set<String>, _ seen: [String: Seen]) throws(Refusal) {
+        for member in ledger.members where member.wasStarted && !leaving.contains(member.name) {
+            guard let host = seen[member.name], host.hasAgent else { continue }
+            if let wrong = host.differences.first(where: { $0.kind == .file && !$0.remedy.isEmpty }) {
+                throw Refusal(gate: "SETTINGS", what: wrong.what, next: "Nothing was changed: \(wrong.remedy).")
+            }
+            guard host.hasData else {
+                throw Refusal(
+                    gate: "DATA", what: "the data of \(member.name) is gone, and it was member \(member.id)",
+                    next: "Have it fetch all data from the others: covey member rebuild \(member.name)")
+            }
+        }
+    }
+
+    /// Adds a step for each host that needs more than its files written.
+    package mutating func mend() {
+        let (voters, tolerance) = (steps.last?.votersAfter ?? 0, steps.last?.toleranceAfter ?? 0)
+        for (host, mending) in mendings {
+            steps.append(Step(action: .mend(host, mending), votersAfter: voters, toleranceAfter: tolerance, gates: ["NOOP"]))
+        }
+    }
+
+    package var mendings: [(host: String, mending: Mending)] {
+        let mended = differences.filter(\.isMended)
+        return Set(mended.map(\.host)).sorted().compactMap { host in
+            let kinds = mended.filter { $0.host == host }.map(\.found.kind)
+            let mending = Mending(certificates: kinds.contains(.certificate), unit: kinds.contains(.unit))
+            return mending == Mending() ? nil : (host, mending)
+        }
+    }
+
+    private static let linesMax = 24
+
+    /// Hosts with the same difference share an entry. `-` marks lines that are there now, `+` lines that will be written.
+    package var shownDifferences: String {
+        var out = ""
+        var shown: [AgentPB.HostDifference] = []
+        for one in differences where !shown.contains(one.found) {
+            shown.append(one.found)
+            let hosts = differences.filter { $0.found == one.found }.map(\.host).joined(separator: ", ")
+            out += "  ~ \(hosts)  \(one.found.what)\(one.isMended ? "" : "; \(one.found.remedy)")\n"
+            out += one.found.lines.prefix(Self.linesMax).map { "      \($0)\n" }.joined()
+            if one.found.lines.count > Self.linesMax { out += "      ... \(one.found.lines.count - Self.linesMax) more\n" }
+        }
+        return out
+    }
+}
+
+extension AgentPB.HostDifference {
+    /// The difference on one line. For a file it names the settings that differ, without their values.
+    package var sentence: String {
+        guard !lines.isEmpty else { return what }
+        var names: [String] = []
+        for line in lines {
+            let name = String(line.dropFirst(2).prefix { $0 != ":" && $0 != "=" })
+            if !names.contains(name) { names.append(name) }
+        }
+        let rest = names.count > 4 ? " and \(names.count - 4) more" : ""
+        return "\(what) has other settings: \(names.prefix(4).joined(separator: ", "))\(rest)"
+    }
+}

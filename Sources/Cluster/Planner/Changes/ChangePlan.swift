@@ -1,0 +1,604 @@
+// Plans how a cluster gets from its current state to the wanted one: an ordered list of steps, with the number of voters and the
+// failures tolerated after each. Planning has no side effects, so every rule can be tested with a table.
+//
+// The order: dead members are removed first, because a member that cannot answer only weakens the quorum. Then new members are
+// added one by one as learners and promoted. Finally living members are removed, the leader last.
+
+import Inventory
+import Protobuf
+
+package struct ChangePlan: Sendable, Equatable {
+    package enum Kind: Sendable, Equatable {
+        /// A new cluster is created. `resuming` is the token of an earlier attempt that is continued.
+        case bootstrap(resuming: String?)
+        case change
+        /// The membership stays as it is; the hosts only get the inventory.
+        case refresh
+        /// Like `refresh`, and members are restarted one by one with another program.
+        case roll
+        case nothing
+    }
+
+    package enum Action: Sendable, Equatable {
+        case prepare(String)
+        case add(String)
+        case remove(String, isDead: Bool)
+        case makeCluster([String])
+        case render
+        /// Restarts the members whose settings have changed, one by one.
+        case restart
+        /// Restarts a member with the program in this version slot.
+        case roll(String, slot: String)
+        /// Repairs what somebody changed on a host by hand, apart from its files.
+        case mend(String, Mending)
+
+        /// Whether the step comes at the end of the plan, with its own lines for each member.
+        package var isLast: Bool {
+            switch self {
+            case .restart, .roll, .mend: true
+            default: false
+            }
+        }
+    }
+
+    package struct Step: Sendable, Equatable {
+        package var action: Action
+        package var votersAfter: Int
+        package var toleranceAfter: Int
+        /// The step cannot be undone.
+        package var isOneWay = false
+        package var gates: [String] = []
+    }
+
+    package struct Refusal: Error, Equatable, CustomStringConvertible {
+        package var gate: String
+        package var what: String
+        package var next: String
+
+        package init(gate: String, what: String, next: String) {
+            self.gate = gate
+            self.what = what
+            self.next = next
+        }
+
+        package var description: String { "\(gate): \(what).\n\(next)" }
+    }
+
+    /// What the agent and the member of one host report.
+    package struct Seen: Sendable, Equatable {
+        package var hasAgent = true
+        /// What the host was enrolled as; empty when nobody says it.
+        package var enrolledAs = ""
+        package var ledger: Ledger?
+        /// While the host was away, its cluster was given up or ended, according to the ledger. Its data is void too.
+        package var isVoid = false
+        /// The ledger is void by an operator's signature, not merely by another host's record.
+        package var isSignedAsReplaced = false
+        package var hasData = false
+        /// The host's server runs, or something there answers like one.
+        package var isRunning = false
+        /// The engine that wrote the data, covey or etcd; empty when unknown.
+        package var engine = ""
+        /// The member answers and serves.
+        package var isHealthy = false
+        package var isLeader = false
+        /// How many entries the member is behind the most advanced one.
+        package var lag: UInt64 = 0
+        /// The digest of the inventory from which the host's files were rendered.
+        package var inventoryDigest = ""
+        package var inventoryGeneration: Int64 = 0
+        /// The SHA-256 of the program that the member runs, and of the one with which it starts next; empty for programs outside of
+        /// slots.
+        package var runs = ""
+        package var startsWith = ""
+        /// The agent says that the server is stopped, disabled and masked.
+        package var isFenced = false
+        /// The server was started with other settings than the inventory leads to.
+        package var needsRestart = false
+        /// How the host differs from what the inventory describes.
+        package var differences: [AgentPB.HostDifference] = []
+        /// What endangers its member, with what to do about it.
+        package var troubles: [String] = []
+
+        package init(
+            hasAgent: Bool = true, ledger: Ledger? = nil, isVoid: Bool = false, hasData: Bool = false, isRunning: Bool = false,
+            engine: String = "", isHealthy: Bool = false, isLeader: Bool = false, lag: UInt64 = 0, inventoryDigest: String = "",
+            runs: String = "", startsWith: String = "", isFenced: Bool = false, needsRestart: Bool = false,
+            differences: [AgentPB.HostDifference] = []
+        ) {
+            self.hasAgent = hasAgent
+            self.ledger = ledger
+            self.isVoid = isVoid
+            self.hasData = hasData
+            self.isRunning = isRunning
+            self.engine = engine
+            self.isHealthy = isHealthy
+            self.isLeader = isLeader
+            self.lag = lag
+            self.inventoryDigest = inventoryDigest
+            self.runs = runs
+            self.startsWith = startsWith
+            self.isFenced = isFenced
+            self.needsRestart = needsRestart
+            self.differences = differences
+        }
+    }
+
+    /// The program that the inventory names.
+    package struct Program: Sendable, Equatable {
+        package var slot: String
+        package var sha256: String
+        package var isUnsigned: Bool
+
+        package init(slot: String, sha256: String, isUnsigned: Bool) {
+            self.slot = slot
+            self.sha256 = sha256
+            self.isUnsigned = isUnsigned
+        }
+    }
+
+    package struct Wish: Sendable, Equatable {
+        package var inventory: Inventory
+        /// Nil when members may keep the program they run.
+        package var program: Program?
+        /// The names of the voters; nil for those of the inventory.
+        package var voters: [String]?
+        /// Hosts that are dead for good, according to the operator.
+        package var attestedDead: Set<String> = []
+        /// Gates that the operator has chosen to override.
+        package var overrides = Overrides()
+        /// The members to be removed and added again in the same place, with the ids they had. A member with a different id is
+        /// already done.
+        package var rebuilds: [String: String] = [:]
+        /// The operator accepts an even number of voters, or a single one.
+        package var acceptsAnyCount = false
+        /// The hash of the plan that the operator has confirmed. It is never taken from a host's record of an operation.
+        package var confirmedPlan: String?
+
+        package init(
+            inventory: Inventory, program: Program? = nil, voters: [String]? = nil, attestedDead: Set<String> = [],
+            overrides: Overrides = Overrides(), rebuilds: [String: String] = [:], acceptsAnyCount: Bool = false
+        ) {
+            self.inventory = inventory
+            self.program = program
+            self.voters = voters
+            self.attestedDead = attestedDead
+            self.overrides = overrides
+            self.rebuilds = rebuilds
+            self.acceptsAnyCount = acceptsAnyCount
+        }
+    }
+
+    package var kind: Kind
+    package var steps: [Step] = []
+    /// The newest ledger that any host has.
+    package var ledger: Ledger?
+    /// The differences between members and the inventory, according to what their hosts really have.
+    package var differences: [Difference] = []
+    /// Members that stay and are not well: what is not known, or does not serve, is not said to be as it should be.
+    package var unwell: [Unwell] = []
+
+    /// Hosts whose member data the plan may quarantine or supersede without sufficient evidence. Such a plan needs confirmation.
+    package var dataWarnings: [String] = []
+
+    package static func decide(_ wish: Wish, _ seen: [String: Seen]) throws(Refusal) -> ChangePlan {
+        let observed = seen
+        try checkNames(wish.inventory, seen)
+        let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
+        // Void data is set aside before anything else is done (see Fleet.clearVoid), so the plan ignores it.
+        let seen = seen.mapValues { host in
+            guard host.isVoid else { return host }
+            var host = host
+            host.ledger = nil
+            host.hasData = false
+            host.engine = ""
+            return host
+        }
+        let ledger = try newestLedger(seen)
+        try checkCount(wanted.count, wish)
+        guard let ledger, ledger.state == .active else {
+            var plan = try bootstrap(wish, wanted, ledger, seen)
+            plan.dataWarnings = wish.inventory.hosts.compactMap { dataWarning($0.name, observed[$0.name]) }
+            return plan
+        }
+        try checkGeneration(wish.inventory, seen)
+        var plan = try change(wish, wanted, ledger, seen)
+        if plan.kind != .nothing { plan.dataWarnings = wish.inventory.hosts.compactMap { evictionWarning($0, ledger, observed) } }
+        return plan
+    }
+
+    // MARK: What is there
+
+    /// A host takes no orders that are meant for another one, and would stop a change halfway.
+    private static func checkNames(_ inventory: Inventory, _ seen: [String: Seen]) throws(Refusal) {
+        for host in inventory.hosts {
+            guard let name = seen[host.name]?.enrolledAs, !name.isEmpty, name != host.name else { continue }
+            throw Refusal(
+                gate: "HOSTS", what: "the host at \(host.address) was enrolled as \(name), and the inventory calls it \(host.name)",
+                next: "Nothing was changed. Hosts keep their names: write \(name) in the inventory.")
+        }
+    }
+
+    private static func newestLedger(_ seen: [String: Seen]) throws(Refusal) -> Ledger? {
+        let all = seen.sorted { $0.key < $1.key }.compactMap { name, host in host.ledger.map { (name, $0) } }
+        guard let first = all.first else { return nil }
+        for (name, ledger) in all where ledger.token != first.1.token {
+            throw Refusal(
+                gate: "LEDGER",
+                what: "\(first.0) and \(name) have ledgers of different clusters (\(first.1.token), \(ledger.token))",
+                next:
+                    "Hosts with the ledger of \(name): \(all.filter { $0.1.token == ledger.token }.map(\.0).joined(separator: ", ")). "
+                    + "On the host that is wrong, stop covey-agent and its member. If it is a member of this cluster, run "
+                    + "covey decommission HOST --attest-dead HOST. To use the host again, rename its directories /etc/covey/CLUSTER and "
+                    + "/var/lib/covey*/CLUSTER, start covey-agent, and run covey apply."
+            )
+        }
+        return all.map(\.1).max { rank($0) < rank($1) }
+    }
+
+    private static func rank(_ ledger: Ledger) -> (Int, Int64) { (ledger.state == .active ? 1 : 0, ledger.generation) }
+
+    private static func checkCount(_ count: Int, _ wish: Wish) throws(Refusal) {
+        guard count > 0 else {
+            throw Refusal(gate: "COUNT", what: "no voter is left", next: "covey decommission ends a cluster.")
+        }
+        guard count % 2 == 0, !wish.acceptsAnyCount else { return }
+        throw Refusal(
+            gate: "COUNT", what: "\(count) voters tolerate no more failures than \(count - 1)",
+            next: "Give an odd number, or say --accept-even.")
+    }
+
+    // MARK: A cluster that is made
+
+    private static func bootstrap(
+        _ wish: Wish, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: Seen]
+    ) throws(Refusal) -> ChangePlan {
+        guard seen.values.contains(where: \.hasAgent) else {
+            let isServing = seen.values.contains { $0.isRunning || $0.isHealthy }
+            throw Refusal(
+                gate: "AGENTS", what: "no agent answers" + (isServing ? ", and members do: there is a cluster already" : ""),
+                next: "Is this machine cut off? See: covey doctor. Hosts that were never enrolled: covey enroll")
+        }
+        for name in wanted {
+            let host = seen[name] ?? Seen(hasAgent: false)
+            guard host.hasAgent else {
+                throw Refusal(
+                    gate: "AGENTS", what: "the agent of \(name) does not answer; all are needed to make a cluster",
+                    next: "Enroll it: covey enroll \(name); or look at it: systemctl status covey-agent")
+            }
+            guard host.ledger != nil || !host.hasData else { throw unknownData(name, host) }
+        }
+        if let ledger {
+            let names = Set(ledger.members.map(\.name))
+            guard names == Set(wanted) else {
+                throw Refusal(
+                    gate: "LEDGER",
+                    what: "a bootstrap of \(names.sorted().joined(separator: ", ")) was begun and did not end",
+                    next: "Continue with that inventory, or give it up: covey op abort")
+            }
+        }
+        let step = Step(
+            action: .makeCluster(wanted), votersAfter: wanted.count, toleranceAfter: (wanted.count - 1) / 2,
+            isOneWay: true,
+            gates: ["AGENTS", "DATA", "CLOCK", "NOOP"])
+        return ChangePlan(kind: .bootstrap(resuming: ledger?.token), steps: [step], ledger: ledger)
+    }
+
+    private static func unknownData(_ name: String, _ host: Seen) -> Refusal {
+        Refusal(
+            gate: "DATA", what: "\(name) holds data that no ledger knows" + (host.isRunning ? ", and a server works on it" : ""),
+            next: host.isRunning
+                ? "Leave that data alone: it is in use. Members set up by hand are not taken over; give this cluster a folder of its own "
+                    + "(storage.dataDir), or other hosts."
+                : "Nothing was changed. Move it away by hand, on \(name), if nobody needs it any more.")
+    }
+
+    // MARK: Members that come and go
+
+    private static func change(
+        _ wish: Wish, _ wanted: [String], _ ledger: Ledger, _ seen: [String: Seen]
+    ) throws(Refusal) -> ChangePlan {
+        // An interrupted addition can leave a member that was never started. It still has to be added.
+        var ledger = ledger
+        ledger.members.removeAll { !$0.wasStarted }
+        let current = ledger.members
+        // Hosts are compared by address, because a renamed host is still the same member.
+        let wantedHosts = wish.inventory.hosts.filter { wanted.contains($0.name) }
+        let wantedURLs = Set(wantedHosts.map(\.peerURL))
+        let currentURLs = Set(current.map(\.peerURL))
+        for host in wantedHosts {
+            if let member = current.first(where: { $0.name == host.name }), member.peerURL != host.peerURL {
+                throw Refusal(
+                    gate: "MEMBERS", what: "\(host.name) is at \(member.peerURL) and should be at \(host.peerURL)",
+                    next:
+                        "A member cannot move: give the new place another name, and the members are replaced one after the other."
+                )
+            }
+        }
+        for host in wantedHosts where seen[host.name]?.engine.isEmpty == false {
+            guard let made = seen[host.name]?.engine, made != wish.inventory.engine.name else { continue }
+            throw Refusal(
+                gate: "ENGINE",
+                what:
+                    "the data on \(host.name) was made by engine \(made), the inventory says \(wish.inventory.engine.name)",
+                next: "Members change their engine one by one: covey migrate --to \(wish.inventory.engine.name). Or write engine: \(made).")
+        }
+        let rebuilt = current.filter { wish.rebuilds[$0.name] == $0.id }.map(\.name)
+        let leaving = current.filter { !wantedURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
+        let coming = wantedHosts.filter { !currentURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
+        let isSame = leaving.isEmpty && coming.isEmpty
+        if isSame, let lost = membersWithoutData(wish, seen).first {
+            throw Refusal(
+                gate: "DATA", what: "\(lost.name) was member \(lost.id) and has no data: its host was reinstalled, or its disk is new",
+                next: "Have it fetch all data from the others: covey member rebuild \(lost.name)")
+        }
+        try checkHosts(ledger, except: Set(leaving.map(\.name)), seen)
+        if isSame { return try refresh(wish, ledger, seen) }
+        let stale = current.filter { member in !leaving.contains(member) && !runs(wish.program, seen[member.name]) }
+        if let program = wish.program, let first = stale.first, !coming.isEmpty {
+            throw Refusal(
+                gate: "ARTIFACT", what: "members change, and \(first.name) does not run \(program.slot) yet",
+                next: "One after the other: apply with the members as they are, or with the program that runs.")
+        }
+        return try members(wish, ledger, leaving.map(\.name), coming.map(\.name), seen)
+    }
+
+    /// Members according to the ledger whose hosts answer but have none of their data.
+    package static func membersWithoutData(_ wish: Wish, _ seen: [String: Seen]) -> [Ledger.Member] {
+        guard let ledger = Ledger.newest(seen.values.compactMap { $0.isVoid ? nil : $0.ledger }), ledger.state == .active else { return [] }
+        return ledger.members.filter { member in
+            guard member.wasStarted, let host = seen[member.name], host.hasAgent else { return false }
+            return !host.hasData && !host.isRunning && !host.isHealthy
+        }
+    }
+
+    private static func runs(_ program: Program?, _ seen: Seen?) -> Bool {
+        guard let program else { return true }
+        return seen?.runs == program.sha256 && seen?.startsWith == program.sha256
+    }
+
+    private static func refresh(
+        _ wish: Wish, _ ledger: Ledger, _ seen: [String: Seen]
+    ) throws(Refusal) -> ChangePlan {
+        let recorded = ledger
+        let ledger = ledger.named(as: wish.inventory)
+        let members = Set(ledger.members.map(\.name))
+        let stale = seen.contains { name, host in
+            guard host.hasAgent else { return false }
+            if members.contains(name) { return host.inventoryDigest != wish.inventory.digest.hex || host.ledger != recorded }
+            // Replaced while it was away: with the ledger it learns that it is no member, and masks its server.
+            guard let known = host.ledger else { return false }
+            return known.generation < ledger.generation
+        }
+        let count = ledger.members.count
+        let tolerance = tolerance(ledger, seen)
+        let mayRestart = count > 1 && changesSettings(ledger, seen)
+        let differences = differences(ledger, seen)
+        let renders = stale || mayRestart || differences.contains(where: \.isMended)
+        var plan = ChangePlan(kind: renders ? .refresh : .nothing, ledger: recorded, differences: differences)
+        plan.unwell = unwell(ledger, seen)
+        if renders {
+            plan.steps.append(Step(action: .render, votersAfter: count, toleranceAfter: tolerance, gates: ["NOOP"]))
+        }
+        plan.mend()
+        try roll(&plan, wish, ledger, seen)
+        if mayRestart { plan.steps.append(restart(count, tolerance)) }
+        return plan
+    }
+
+    /// Adds a step for each member that runs a different program from the one in the inventory, the leader last. Each is checked
+    /// again before its restart.
+    private static func roll(
+        _ plan: inout ChangePlan, _ wish: Wish, _ ledger: Ledger, _ seen: [String: Seen]
+    ) throws(Refusal) {
+        guard let program = wish.program else { return }
+        let (count, tolerance) = (ledger.members.count, tolerance(ledger, seen))
+        let behind = ledger.members.map(\.name).filter { !runs(program, seen[$0]) }
+        for name in behind where seen[name]?.hasAgent != true {
+            throw Refusal(
+                gate: "AGENTS", what: "the agent of \(name) does not answer, and its member should run \(program.slot)",
+                next: "Look at it: systemctl status covey-agent")
+        }
+        for name in behind.sorted(by: {
+            (seen[$0]?.isLeader == true ? 1 : 0, $0) < (seen[$1]?.isLeader == true ? 1 : 0, $1)
+        }) {
+            plan.kind = .roll
+            plan.steps.append(
+                Step(
+                    action: .roll(name, slot: program.slot), votersAfter: count, toleranceAfter: tolerance,
+                    gates: ["QUORUM", "CAUGHTUP", "ARTIFACT"]))
+        }
+    }
+
+    /// Whether any server needs a restart, according to the agents, which compare its settings.
+    private static func changesSettings(_ ledger: Ledger, _ seen: [String: Seen]) -> Bool {
+        ledger.members.contains { seen[$0.name]?.hasAgent == true && seen[$0.name]?.needsRestart == true }
+    }
+
+    private static func restart(_ count: Int, _ tolerance: Int) -> Step {
+        Step(action: .restart, votersAfter: count, toleranceAfter: tolerance, gates: Gate.rolling.map(\.rawValue))
+    }
+
+    private static func members(
+        _ wish: Wish, _ ledger: Ledger, _ leaving: [String], _ coming: [String], _ seen: [String: Seen]
+    ) throws(Refusal) -> ChangePlan {
+        func isHealthy(_ name: String) -> Bool { seen[name]?.isHealthy == true }
+        // A learner left by an interrupted operation does not count as healthy, but it is no reason to stop either.
+        let voters = ledger.members.map(\.name)
+        let dead = leaving.filter { !isHealthy($0) }
+        let living = leaving.filter { isHealthy($0) }
+        var healthy = voters.filter(isHealthy).count
+        let overridden = wish.overrides.gates
+        guard healthy >= voters.count / 2 + 1 else {
+            throw Refusal(
+                gate: "QUORUM", what: "\(healthy) of \(voters.count) voters are healthy: membership cannot be changed",
+                next: "Bring back one of: " + voters.filter { !isHealthy($0) }.joined(separator: ", "))
+        }
+        for name in voters where !isHealthy(name) && !leaving.contains(name) && !overridden.contains("QUORUM") {
+            throw Refusal(
+                gate: "QUORUM", what: "\(name) is not healthy, but should stay a member", next: "Repair it, or replace it first.")
+        }
+        guard dead.count <= 1 else {
+            throw Refusal(
+                gate: "QUORUM",
+                what: "\(dead.joined(separator: " and ")) are both not healthy, but only one can be replaced at a time",
+                next: "Wait for one of them, or bring it back.")
+        }
+        for name in voters
+        where isHealthy(name) && (seen[name]?.lag ?? 0) > MemberView.lagMax && !overridden.contains("CAUGHTUP") {
+            throw Refusal(
+                gate: "CAUGHTUP", what: "\(name) is \(seen[name]?.lag ?? 0) entries behind",
+                next: "Wait until it has caught up.")
+        }
+        for name in dead where seen[name]?.hasAgent != true && !wish.attestedDead.contains(name) {
+            throw Refusal(
+                gate: "FENCE", what: "\(name) does not answer, and nobody has confirmed that it is off",
+                next: "Make sure that it is off, then confirm it: --attest-dead \(name)")
+        }
+        for name in coming {
+            guard let host = seen[name], host.hasAgent else {
+                throw Refusal(
+                    gate: "AGENTS", what: "the agent of \(name) does not answer", next: "covey enroll \(name)")
+            }
+            // The old data of a member that is rebuilt is set aside, so it is no obstacle.
+            guard !host.hasData || host.ledger != nil || leaving.contains(name) else { throw unknownData(name, host) }
+        }
+        var plan = ChangePlan(kind: .change, ledger: ledger)
+        var count = voters.count
+        func step(_ action: Action, oneWay: Bool = false, _ gates: [String]) {
+            let tolerance = max(0, healthy - (count / 2 + 1))
+            plan.steps.append(
+                Step(action: action, votersAfter: count, toleranceAfter: tolerance, isOneWay: oneWay, gates: gates))
+        }
+        for name in coming { step(.prepare(name), ["CLOCK", "VERSION", "DISK"]) }
+        for name in dead {
+            count -= 1
+            step(.remove(name, isDead: true), oneWay: true, ["QUORUM", "MEMBERS", "FENCE"])
+        }
+        func remove(_ name: String, _ next: String) throws(Refusal) {
+            count -= 1
+            healthy -= 1
+            guard healthy >= count / 2 + 1 else {
+                throw Refusal(gate: "MARGIN", what: "without \(name) no quorum is left", next: next)
+            }
+            step(.remove(name, isDead: false), oneWay: true, ["QUORUM", "MEMBERS", "CAUGHTUP"])
+        }
+        // Members that are rebuilt in the same place must be removed before they are added again.
+        for name in living where coming.contains(name) { try remove(name, "It can be rebuilt while the others have a quorum without it.") }
+        for name in coming {
+            count += 1
+            healthy += 1
+            step(.add(name), ["QUORUM", "MEMBERS", "CAUGHTUP", "HASH"])
+        }
+        for name in living.filter({ !coming.contains($0) }).sorted(by: {
+            (seen[$0]?.isLeader == true ? 1 : 0, $0) < (seen[$1]?.isLeader == true ? 1 : 0, $1)
+        }) {
+            try remove(name, "Add members before this one is removed.")
+        }
+        plan.differences = differences(ledger, seen).filter { !leaving.contains($0.host) }
+        plan.mend()
+        if count > 1 && changesSettings(ledger, seen) { plan.steps.append(restart(count, plan.steps.last?.toleranceAfter ?? 0)) }
+        return plan
+    }
+}
+
+extension ChangePlan {
+    package var hash: String {
+        var text = "\(kind)"
+        for step in steps {
+            // Where members stay who they are, one that is well again between two looks makes no other plan.
+            let tolerance = kind == .change ? step.toleranceAfter : (step.votersAfter - 1) / 2
+            text += "|\(step.action) \(step.votersAfter) \(tolerance)"
+        }
+        for warning in dataWarnings { text += "|\(warning)" }
+        return String(InventoryHash.of(text).prefix(12))
+    }
+
+    /// How permanent a member is: 2 for one that is being added, 1 for one that stays, 0 for one that will be removed.
+    package func permanence(_ name: String) -> Int {
+        for step in steps {
+            switch step.action {
+            case .add(name): return 2
+            case .remove(name, _): return 0
+            default: break
+            }
+        }
+        return 1
+    }
+
+    package static func words(_ action: Action) -> String {
+        switch action {
+        case .prepare(let name): "prepare \(name)"
+        case .add(let name): "add \(name): learner, sync, promote"
+        case .remove(let name, let isDead): "remove \(name)\(isDead ? " (dead)" : "")"
+        case .makeCluster(let names): "make the cluster of \(names.joined(separator: ", "))"
+        case .render: "give every host the inventory and the ledger"
+        case .restart: "restart, one by one, members whose settings have changed"
+        case .roll(let name, let slot): "restart \(name) into \(slot)"
+        case .mend(let name, let mending): "repair \(name): \(mending.words)"
+        }
+    }
+
+    /// The plan as the operator sees it.
+    package func text(_ inventory: Inventory) -> String {
+        var out = "Cluster \(inventory.name)"
+        if let ledger {
+            out += "  id \(ledger.clusterID.isEmpty ? "not yet" : ledger.clusterID)  generation \(ledger.generation)"
+        }
+        out += "  inventory \(inventory.digest.short)\n" + shownDifferences
+        out += unwell.map { "  ! \($0.text)\n" }.joined()
+        if !dataWarnings.isEmpty {
+            out += "This plan \(risk) and needs --confirm-plan \(hash), because:\n"
+            out += dataWarnings.map { "  ! \($0)\n" }.joined()
+        }
+        guard !steps.isEmpty else {
+            return out
+                + (isAsItShouldBe
+                    ? "Nothing to do: members and files are as they should be.\n"
+                    : "There is nothing that covey apply can repair\(unwell.isEmpty ? "" : ". What can: covey doctor").\n")
+        }
+        var rows = [["#", "STEP", "VOTERS", "CAN LOSE", "GATES", ""]]
+        for (index, step) in steps.enumerated() {
+            rows.append([
+                String(index + 1), Self.words(step.action), String(step.votersAfter), String(step.toleranceAfter),
+                step.gates.joined(separator: " "), step.isOneWay ? "<- no way back" : "",
+            ])
+        }
+        return out + Columns.text(rows) + Self.reach(inventory) + "Plan \(hash)\n"
+    }
+
+    /// Whoever changes a size here must not believe that adopted members have it.
+    private static func reach(_ inventory: Inventory) -> String {
+        let foreign = inventory.hosts.filter { inventory.foreignUnit(of: $0.name) != nil }
+        if foreign.isEmpty { return "" }
+        return
+            "\(foreign.map(\.name).joined(separator: ", ")): settings stay those of their own units (\(foreign[0].unit ?? "")) until covey "
+            + "migrate --to covey\n"
+    }
+}
+
+extension ChangePlan {
+    /// What the gates need to know about the change; nil when the membership stays as it is.
+    package func gateContext(_ inventory: Inventory, isResuming: Bool) -> GateContext? {
+        guard let ledger else { return nil }
+        if kind == .roll {
+            // Some members already run the new program and others do not. That is no reason to stop, because the plan is about to
+            // change it.
+            let rolls = steps.filter { if case .roll = $0.action { true } else { false } }.count
+            let isBegun = isResuming || rolls < ledger.members.count
+            return GateContext(
+                inventory: inventory, ledger: ledger, isResuming: isResuming,
+                gates: Gate.rolling.filter { !isBegun || $0 != .version })
+        }
+        guard kind == .change else { return nil }
+        var context = GateContext(inventory: inventory, ledger: ledger, isResuming: isResuming)
+        for step in steps {
+            switch step.action {
+            case .add(let name): context.coming.append(name)
+            case .remove(let name, _): context.leaving.append(name)
+            default: break
+            }
+        }
+        return context
+    }
+}

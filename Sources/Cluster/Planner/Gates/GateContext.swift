@@ -1,0 +1,356 @@
+// Judges each gate from the known facts and from what the operation is about to do.
+
+import CLI
+import Inventory
+import Protobuf
+
+/// What the operation is about to do.
+package struct GateContext: Sendable, Equatable {
+    package var inventory: Inventory
+    package var ledger: Ledger
+    /// The hosts that are to become members.
+    package var coming: [String] = []
+    /// The members that are to leave, dead or alive.
+    package var leaving: [String] = []
+    /// The member that is about to be restarted, if any. It may be behind, because that may be why it is restarted.
+    package var restarting: String?
+    /// The operation was begun before, so part of it may already be done.
+    package var isResuming = false
+    package var gates: [Gate] = Gate.change
+    /// The term at an earlier look. A leader elected since then was not there when the plan was made.
+    package var termBefore: UInt64?
+
+    package init(
+        inventory: Inventory, ledger: Ledger, coming: [String] = [], leaving: [String] = [], restarting: String? = nil,
+        isResuming: Bool = false, gates: [Gate] = Gate.change, termBefore: UInt64? = nil
+    ) {
+        self.inventory = inventory
+        self.ledger = ledger
+        self.coming = coming
+        self.leaving = leaving
+        self.restarting = restarting
+        self.isResuming = isResuming
+        self.gates = gates
+        self.termBefore = termBefore
+    }
+
+    package func verdicts(_ facts: GateFacts) -> [GateVerdict] {
+        gates.map { gate in
+            switch gate {
+            case .quorum: quorum(facts)
+            case .members: members(facts)
+            case .hash: hash(facts)
+            case .caughtUp: caughtUp(facts)
+            case .alarm: alarm(facts)
+            case .disk: disk(facts)
+            case .certificates: certificates(facts)
+            case .clock: clock(facts)
+            case .version: version(facts)
+            case .margin: GateVerdict(gate: .margin, passes: true, evidence: "see the plan")
+            case .backup: backup(facts)
+            }
+        }
+    }
+
+    private func backup(_ facts: GateFacts) -> GateVerdict {
+        guard inventory.backup != nil else {
+            return GateVerdict(
+                gate: .backup, passes: true,
+                evidence: "the inventory configures no backups (spec.backup); take one by hand before a step that cannot be undone",
+                isOnlyTold: true)
+        }
+        guard let backups = facts.backups else {
+            return GateVerdict(gate: .backup, passes: true, evidence: "no host has begun to take them", isOnlyTold: true)
+        }
+        return verdict(
+            .backup, backups.level == .missedTwo ? [backups.evidence] : [], good: backups.evidence,
+            "covey backup now says why there is none")
+    }
+
+    private func verdict(_ gate: Gate, _ complaints: [String], good: String, _ next: String) -> GateVerdict {
+        complaints.isEmpty
+            ? GateVerdict(gate: gate, passes: true, evidence: good)
+            : GateVerdict(gate: gate, passes: false, evidence: complaints.joined(separator: "; "), next: next)
+    }
+
+    private func sorted(_ facts: GateFacts) -> [(name: String, seen: GateFacts.Voter)] {
+        facts.voters.sorted { $0.key < $1.key }.map { ($0.key, $0.value) }
+    }
+
+    // MARK: The cluster
+
+    /// How long to wait after the last election; nil when it was long enough ago. A resumed operation does not wait, because half a
+    /// change is worse than an election.
+    package func secondsUntilQuiet(_ facts: GateFacts) -> Int64? {
+        guard gates.contains(.quorum), !isResuming, let age = facts.sinceElection else { return nil }
+        let wanted = inventory.quietTime / GoDuration.second
+        return age < wanted ? wanted - age : nil
+    }
+
+    /// The voter that has not been level for long enough, and the seconds until it has. Members that are leaving or being worked on
+    /// do not count.
+    private func secondsUntilLevel(_ facts: GateFacts) -> (straggler: AgentPB.Straggler, seconds: Int64)? {
+        guard gates.contains(.caughtUp), !isResuming, let last = facts.stragglers.first(where: { !mayLag($0.name) }),
+            last.seconds < LagWatch.quiet
+        else { return nil }
+        return (last, LagWatch.quiet - last.seconds)
+    }
+
+    private func mayLag(_ name: String) -> Bool { leaving.contains(name) || restarting == name }
+
+    /// A condition that will be met after some time without any action.
+    package struct Wait: Sendable, Equatable {
+        package var gate: Gate
+        package var seconds: Int64
+        package var text: String
+    }
+
+    package func waits(_ facts: GateFacts) -> [Wait] {
+        var waits: [Wait] = []
+        if let seconds = secondsUntilQuiet(facts) {
+            waits.append(
+                Wait(
+                    gate: .quorum, seconds: seconds,
+                    text: "there was an election \(facts.sinceElection ?? 0) s ago that no operation asked for; waits \(seconds) s for the "
+                        + "cluster to be quiet (policy.quietTime)"))
+        }
+        let behind = behind(facts)
+        if gates.contains(.caughtUp), !behind.isEmpty {
+            waits.append(
+                Wait(
+                    gate: .caughtUp, seconds: LagWatch.quiet,
+                    text: "\(behind.joined(separator: "; ")); waits \(LagWatch.quiet) s for it to catch up"))
+        } else if let (last, seconds) = secondsUntilLevel(facts) {
+            waits.append(
+                Wait(
+                    gate: .caughtUp, seconds: seconds,
+                    text: "\(last.name) was \(last.lag) entries behind \(last.seconds) s ago; waits \(seconds) s to see that it stays "
+                        + "level"))
+        }
+        return waits
+    }
+
+    private func quorum(_ facts: GateFacts) -> GateVerdict {
+        let healthy = sorted(facts).filter(\.seen.isHealthy)
+        let needed = ledger.members.count / 2 + 1
+        var complaints: [String] = []
+        if healthy.count < needed {
+            complaints.append("\(healthy.count) of \(ledger.members.count) voters are healthy, \(needed) are needed")
+        }
+        let cutOff = facts.cutOff.filter { !leaving.contains($0) }
+        if !cutOff.isEmpty {
+            complaints.append("\(cutOff.joined(separator: ", ")) and the other voters do not see each other: look at their peer ports")
+        }
+        let leaders = Set(healthy.map(\.seen.leaderID))
+        if leaders.count > 1 || leaders == [0] { complaints.append("the members do not agree on a leader") }
+        let term = facts.term
+        if let termBefore, term > termBefore {
+            complaints.append("there was an election a moment ago (term \(termBefore), now \(term))")
+        } else if let wait = secondsUntilQuiet(facts) {
+            complaints.append(
+                "there was an election \(facts.sinceElection ?? 0) s ago that no operation asked for; the cluster must be quiet for "
+                    + "\(wait) s more (policy.quietTime)")
+        }
+        return verdict(
+            .quorum, complaints, good: "\(healthy.count) of \(ledger.members.count) healthy, one leader, term \(term)",
+            "Wait for an election to end, or bring members back: covey status")
+    }
+
+    private func members(_ facts: GateFacts) -> GateVerdict {
+        var complaints: [String] = []
+        let url = { (name: String) in inventory.hosts.first { $0.name == name }?.peerURL }
+        let expected = Set(ledger.members.map(\.peerURL))
+        let mayCome = isResuming ? Set(coming.compactMap(url)) : []
+        let mayBeGone =
+            isResuming ? Set(ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)) : []
+        var first: (name: String, list: [GateFacts.Listed])?
+        for (name, seen) in sorted(facts) where seen.isHealthy {
+            guard let list = seen.members?.sorted(by: { $0.id < $1.id }) else {
+                complaints.append("\(name) does not report its members")
+                continue
+            }
+            if let first, first.list != list {
+                complaints.append("\(first.name) and \(name) have different lists of members")
+            }
+            if first == nil { first = (name, list) }
+        }
+        for member in first?.list ?? [] {
+            let isExpected = expected.contains(member.peerURL)
+            let shown = "\(String(member.id, radix: 16)) at \(member.peerURL)"
+            if !isExpected && !mayCome.contains(member.peerURL) {
+                complaints.append("member \(shown) is not in the ledger: somebody added it by hand")
+            } else if member.name.isEmpty && !mayCome.contains(member.peerURL) {
+                complaints.append("member \(shown) was never started")
+            } else if member.isLearner && !mayCome.contains(member.peerURL) {
+                complaints.append("member \(shown) is a learner")
+            }
+        }
+        let there = Set(first?.list.map(\.peerURL) ?? [])
+        for member in ledger.members where first != nil && !there.contains(member.peerURL) {
+            if !mayBeGone.contains(member.peerURL) {
+                complaints.append("\(member.name) is in the ledger but not a member: somebody removed it by hand")
+            }
+        }
+        return verdict(
+            .members, complaints, good: "\(there.count) members, as all of them and the ledger say",
+            "Look: etcdctl member list; take out what was added by hand (etcdctl member remove ID), or covey op resume."
+        )
+    }
+
+    /// Members that may leave although their data differs: most voters stay, and the newcomer gets its data from one of those.
+    private func mayDiffer(_ facts: GateFacts) -> [String] {
+        let staying = sorted(facts).filter { $0.seen.isHealthy && !leaving.contains($0.name) }
+        let urls = ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)
+        let leaderLeaves = staying.contains { _, seen in
+            seen.leaderID == 0 || seen.members?.contains { $0.id == seen.leaderID && urls.contains($0.peerURL) } != false
+        }
+        return staying.count > ledger.members.count / 2 && !leaderLeaves ? leaving : []
+    }
+
+    private func hash(_ facts: GateFacts) -> GateVerdict {
+        let mayDiffer = mayDiffer(facts)
+        let healthy = sorted(facts).filter { $0.seen.isHealthy && !mayDiffer.contains($0.name) }
+        var complaints: [String] = []
+        var first: (name: String, hash: GateFacts.Hash)?
+        for (name, seen) in healthy where healthy.count > 1 {
+            guard let hash = seen.hash else {
+                complaints.append("\(name) does not report its hash")
+                continue
+            }
+            if let first, first.hash != hash {
+                complaints.append(
+                    "the data of \(first.name) and \(name) differs at revision \(facts.hashRevision) "
+                        + "(\(first.hash.value), \(hash.value))")
+            }
+            first = first ?? (name, hash)
+        }
+        return verdict(
+            .hash, complaints, good: "equal at revision \(facts.hashRevision)",
+            "Find out whose data differs from that of most others (etcdctl endpoint hashkv --cluster), and replace that member: "
+                + "covey member replace. If it leads: covey member move-leader"
+        )
+    }
+
+    private func behind(_ facts: GateFacts) -> [String] {
+        sorted(facts).filter { $0.seen.isHealthy && $0.seen.lag > MemberView.lagMax && !mayLag($0.name) }
+            .map { "\($0.name) is \($0.seen.lag) entries behind" }
+    }
+
+    private func caughtUp(_ facts: GateFacts) -> GateVerdict {
+        var complaints = behind(facts)
+        if complaints.isEmpty, let (last, _) = secondsUntilLevel(facts) {
+            complaints.append("\(last.name) was \(last.lag) entries behind \(last.seconds) s ago")
+        }
+        return verdict(
+            .caughtUp, complaints, good: "no voter was more than \(MemberView.lagMax) entries behind for \(LagWatch.quiet) s",
+            "Wait until all have been level for \(LagWatch.quiet) s.")
+    }
+
+    private func alarm(_ facts: GateFacts) -> GateVerdict {
+        var complaints: [String] = []
+        for (name, seen) in sorted(facts) where seen.isHealthy {
+            guard let alarms = seen.alarms else {
+                complaints.append("\(name) does not report its alarms")
+                continue
+            }
+            complaints += alarms
+        }
+        var once: Set<String> = []
+        return verdict(
+            .alarm, complaints.filter { once.insert($0).inserted }, good: "none",
+            "NOSPACE: compact, defragment, then etcdctl alarm disarm. CORRUPT: find the member that is wrong first.")
+    }
+
+    // MARK: The hosts
+
+    private func disk(_ facts: GateFacts) -> GateVerdict {
+        var complaints: [String] = []
+        let store = facts.voters.values.map(\.storeBytes).max() ?? 0
+        let slowest = inventory.syncTimeRefused
+        var worst: UInt64 = 0
+        for (name, host) in facts.hosts.sorted(by: { $0.key < $1.key }) {
+            // On a large disk, a fifth is more than any store needs; twice the quota is enough.
+            let share = min(host.diskBytes / 5, UInt64(clamping: inventory.quotaBytes) * 2)
+            let needed = max(UInt64(clamping: store) * 2, share)
+            if host.freeBytes < needed {
+                complaints.append("\(name) has \(size(host.freeBytes)) free, \(size(needed)) are needed")
+            }
+            guard let time = host.syncTime else { continue }
+            worst = max(worst, time)
+            if time > slowest {
+                complaints.append(
+                    "fdatasync on \(name) takes \(time / 1_000_000) ms, at most \(slowest / 1_000_000) ms are allowed")
+            }
+        }
+        return verdict(
+            .disk, complaints, good: "enough space on all hosts, fdatasync at most \(worst / 1_000_000) ms",
+            "Free some space, or find what keeps the disk busy: covey preflight")
+    }
+
+    private func size(_ bytes: UInt64) -> String { SizeText.format(Int64(clamping: bytes / (1 << 20) * (1 << 20))) }
+
+    private func certificates(_ facts: GateFacts) -> GateVerdict {
+        let least = min(ClusterReport.certificateWarning, inventory.leafLifetime / 1_000_000_000 / 4)
+        var complaints: [String] = []
+        var shortest: Int64?
+        for (name, seen) in sorted(facts) {
+            for (kind, left) in (seen.certificates ?? [:]).sorted(by: { $0.key < $1.key }) {
+                shortest = min(shortest ?? left, left)
+                if left <= 0 { complaints.append("the \(kind) certificate of \(name) has expired") }
+                if left > 0 && left < least {
+                    complaints.append("the \(kind) certificate of \(name) is valid for \(ClusterReport.age(left)) more")
+                }
+            }
+            if seen.isHealthy && !seen.showsItsCertificate {
+                complaints.append("\(name) shows clients another certificate than it has on disk")
+            }
+        }
+        let isClosed = complaints.isEmpty && !facts.ways.closed.isEmpty
+        let none = AuthorityRole.inUse(inventory).isEmpty ? "none, without TLS" : "not known"
+        let good = shortest.map { "valid for \(ClusterReport.age($0)) or more" } ?? none
+        return verdict(
+            .certificates, complaints + facts.ways.complaints,
+            good: facts.ways.tried > 0 ? "\(good), \(facts.ways.tried) ways between hosts are open" : good,
+            isClosed ? "\(GateFacts.Ways.remedy) covey preflight" : "covey certs renew")
+    }
+
+    private func clock(_ facts: GateFacts) -> GateVerdict {
+        let offsets = facts.hosts.values.map(\.clock.offset).sorted()
+        let median = offsets[safe: offsets.count / 2] ?? 0
+        let all = facts.hosts.mapValues { $0.clock.difference(from: median) }
+        let wrong = all.sorted { $0.key < $1.key }.filter { abs($0.value) > ClockReading.differenceMax }
+        let most = all.values.map { abs($0) }.max() ?? 0
+        // This is only mentioned, because hypervisors correct clocks without telling the kernel, and the present time is what
+        // counts.
+        let loose = facts.hosts.filter { !$0.value.isClockKept }.keys.sorted()
+        let told = loose.isEmpty ? "" : "; no time service keeps the clock of \(loose.joined(separator: ", ")), says the kernel"
+        return verdict(
+            .clock, wrong.map { "the clock of \($0.key) differs by \($0.value / 1_000_000) ms" },
+            good: "within \(most / 1_000_000) ms\(told)", "Run a time service there (systemd-timesyncd, chrony).")
+    }
+
+    private func version(_ facts: GateFacts) -> GateVerdict {
+        func differs(_ versions: [String: String], _ what: String) -> [String] {
+            let all = versions.filter { !$0.value.isEmpty }
+            guard Set(all.values).count > 1 else { return [] }
+            let list = all.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
+            return ["\(what) of different versions: \(list)"]
+        }
+        let servers = facts.voters.filter(\.value.isHealthy).mapValues(\.version)
+        let complaints =
+            differs(facts.hosts.mapValues(\.agentVersion), "agents") + differs(servers, "servers")
+            + differs(facts.hosts.mapValues(\.engineVersion), "programs")
+        return verdict(
+            .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",
+            "Bring all to one version first: the same package everywhere, then covey restart.")
+    }
+}
+
+extension Array {
+    fileprivate subscript(safe index: Int) -> Element? { indices.contains(index) ? self[index] : nil }
+}
+
+extension Inventory {
+    /// In nanoseconds. A slower disk fails the gate, although the inventory asks for a faster one.
+    package var syncTimeRefused: UInt64 { UInt64(clamping: syncTimeMax / 2 * 5) }
+}

@@ -1,0 +1,395 @@
+// Judges the state of a cluster at one moment from the ledger, from what the members report, and from the inventory. The ledger
+// decides who is a member; the inventory is only compared with it. The worst finding decides the verdict.
+
+import CLI
+import Inventory
+import JSON
+import Primitives
+
+package struct ClusterReport: Sendable, Equatable {
+    package enum Level: Int, Sendable, Comparable {
+        case healthy, degraded, atRisk, noQuorum, unknown
+
+        package static func < (a: Level, b: Level) -> Bool { a.rawValue < b.rawValue }
+
+        package var name: String {
+            switch self {
+            case .healthy: "HEALTHY"
+            case .degraded: "DEGRADED"
+            case .atRisk: "AT-RISK"
+            case .noQuorum: "NO-QUORUM"
+            case .unknown: "UNKNOWN"
+            }
+        }
+
+        /// The exit code of `covey status`. 10 is reserved for a healthy cluster that differs from its inventory, on request.
+        package var exitCode: Int32 {
+            switch self {
+            case .healthy: 0
+            case .degraded: 11
+            case .atRisk: 12
+            case .noQuorum: 13
+            case .unknown: 14
+            }
+        }
+    }
+
+    package struct Row: Sendable, Equatable {
+        package var host: Inventory.Host
+        /// According to the ledger, or to the inventory when there is no ledger.
+        package var isMember: Bool
+        /// Nil for spare hosts, which are not asked.
+        package var view: MemberView?
+        /// The remaining validity of the certificate for clients, in seconds; nil when it cannot be read.
+        package var certificateSecondsLeft: Int64?
+        /// The remaining validity of its agent's own certificate.
+        package var identitySecondsLeft: Int64?
+        /// Entries behind the most advanced member; nil when unknown.
+        package var lag: UInt64?
+        /// The state of the unit when it is not running, as its agent reports it: `failed (exit 1)`.
+        package var unit: String?
+        /// The version slot that the member runs; nil when unknown.
+        package var slot: String?
+        /// The 99th percentile of its log syncs in the last minute, in nanoseconds; nil when unknown.
+        package var syncTime: UInt64?
+        /// The age of the member's last answer in seconds; nil when it has just answered.
+        package var age: Int64?
+        /// The file system with its data; nil when unknown.
+        package var disk: DiskRoom?
+
+        package var role: String {
+            if !isMember { return "spare" }
+            guard let facts = view?.facts else { return "voter" }
+            return facts.isLeader ? "leader" : facts.isLearner ? "learner" : "voter"
+        }
+
+        package var state: String {
+            switch view?.health {
+            case .healthy?: "ok"
+            case .unhealthy(let reason)?: reason
+            case .unreachable?: "down"
+            case nil: "-"
+            }
+        }
+    }
+
+    package static let certificateWarning: Int64 = 7 * 86_400
+
+    package var name: String
+    package var level: Level
+    /// Why the cluster is not healthy, one line each.
+    package var reasons: [String] = []
+    /// How the cluster differs from its inventory.
+    package var drift: [String] = []
+    /// Things worth knowing that do not affect the verdict.
+    package var notes: [String] = []
+    package var rows: [Row]
+    package var votersHealthy: Int
+    package var voters: Int
+    package var quorum: Int
+    /// How many more voters may fail.
+    package var tolerance: Int
+    package var leader: String?
+    package var term: UInt64
+    package var revision: Int64
+    package var generation: Int64
+    package var clusterID: String
+    /// The time of the observation, in nanoseconds since 1970.
+    package var observed: UInt64?
+    /// Where the list of members comes from.
+    package var source: String
+
+    package var exitCode: Int32 { level.exitCode }
+    /// Tells a healthy cluster that differs from its inventory apart from one that matches it.
+    package var detailedExitCode: Int32 { level == .healthy && !drift.isEmpty ? 10 : level.exitCode }
+
+    /// What is known apart from the members' own answers.
+    package struct Evidence: Sendable, Equatable {
+        /// Nil when none can be read.
+        package var ledger: Ledger?
+        /// Where the ledger comes from.
+        package var source = "ledger"
+        /// The remaining validity of each host's certificate in seconds. A host without an entry has none that can be read. Nil
+        /// when the certificates are on other hosts.
+        package var certificates: [String: Int64]?
+        /// The same, from the agents' public pages.
+        package var toldCertificates: [String: Int64] = [:]
+        /// The remaining validity of the agents' own certificates in seconds, by host.
+        package var identities: [String: Int64] = [:]
+        /// Hosts whose agents did not answer, so that their certificates are unknown.
+        package var silentAgents: Set<String> = []
+        /// The state of each unit that is not running, by host.
+        package var units: [String: String] = [:]
+        /// For members in version slots, by host: the slot that runs, and the one that is started next.
+        package var slots: [String: Slots] = [:]
+        /// How long each member waits for its disk, by host, as it told its agent.
+        package var syncTimes: [String: UInt64] = [:]
+        /// The age of the last answer of members that are silent now, in seconds.
+        package var ages: [String: Int64] = [:]
+        /// The file system with each member's data, by host.
+        package var disks: [String: DiskRoom] = [:]
+        /// None of the agents answered.
+        package var isBlind = false
+        /// The command that makes the cluster match the inventory.
+        package var applyCommand = "covey up"
+        /// How agents have dealt with the inventory files on their hosts.
+        package var news: [String] = []
+        /// By host: what endangers its member; how the host differs from the inventory; and settings of its own, which are left
+        /// alone.
+        package var troubles: [String: [String]] = [:]
+        /// Like `troubles`, for problems that do not endanger the member yet.
+        package var warnings: [String: [String]] = [:]
+        package var differences: [String: [String]] = [:]
+        package var ownSettings: [String: [String]] = [:]
+        package var observed: UInt64?
+        /// The generation that the inventory in effect has; 0 when it has none, or when nobody says it.
+        package var generationInEffect: Int64 = 0
+
+        package init(
+            ledger: Ledger? = nil, source: String = "ledger", certificates: [String: Int64]? = nil, identities: [String: Int64] = [:],
+            silentAgents: Set<String> = [], units: [String: String] = [:], slots: [String: Slots] = [:], syncTimes: [String: UInt64] = [:],
+            ages: [String: Int64] = [:], isBlind: Bool = false, applyCommand: String = "covey up", news: [String] = [],
+            troubles: [String: [String]] = [:], warnings: [String: [String]] = [:], differences: [String: [String]] = [:],
+            ownSettings: [String: [String]] = [:],
+            observed: UInt64? = nil
+        ) {
+            self.ledger = ledger
+            self.source = source
+            self.certificates = certificates
+            self.identities = identities
+            self.silentAgents = silentAgents
+            self.units = units
+            self.slots = slots
+            self.syncTimes = syncTimes
+            self.ages = ages
+            self.isBlind = isBlind
+            self.applyCommand = applyCommand
+            self.news = news
+            self.troubles = troubles
+            self.warnings = warnings
+            self.differences = differences
+            self.ownSettings = ownSettings
+            self.observed = observed
+        }
+
+        package struct Slots: Sendable, Equatable {
+            package var runs: String
+            package var next: String
+
+            package init(runs: String, next: String) {
+                self.runs = runs
+                self.next = next
+            }
+        }
+    }
+
+    package init(_ inventory: Inventory, _ evidence: Evidence, _ views: [String: MemberView]) {
+        let ledger = evidence.ledger
+        let hosts = inventory.hosts + Self.strangers(inventory, ledger)
+        rows = hosts.map { host in
+            let view = views[host.name]
+            return Row(
+                host: host, isMember: ledger.map { $0.has(host) } ?? (host.role == .voter), view: view,
+                certificateSecondsLeft: evidence.certificates?[host.name] ?? evidence.toldCertificates[host.name],
+                identitySecondsLeft: evidence.identities[host.name],
+                lag: views.lag(of: host.name), unit: evidence.units[host.name],
+                slot: evidence.slots[host.name]?.runs, syncTime: evidence.syncTimes[host.name],
+                age: evidence.ages[host.name], disk: evidence.disks[host.name])
+        }
+        name = inventory.name
+        generation = ledger?.generation ?? inventory.generation
+        clusterID = ledger?.clusterID ?? ""
+        observed = evidence.observed
+        source = ledger == nil ? "inventory" : evidence.source
+        let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
+        let healthy = voting.filter { $0.view?.isHealthy == true }
+        votersHealthy = healthy.count
+        voters = voting.count
+        quorum = voters / 2 + 1
+        tolerance = max(0, healthy.count - quorum)
+        let leading = healthy.first { $0.view?.facts?.isLeader == true }
+        leader = leading?.host.name
+        term = views.values.compactMap { $0.facts?.term }.max() ?? 0
+        revision = views.values.compactMap { $0.facts?.revision }.max() ?? 0
+        level = .healthy
+        judge(inventory)
+        for row in rows where row.isMember && !AuthorityRole.inUse(inventory).isEmpty {
+            let isKnown = evidence.certificates != nil && !evidence.silentAgents.contains(row.host.name)
+            if isKnown || evidence.toldCertificates[row.host.name] != nil { judgeCertificate(row, inventory) }
+        }
+        if let open = inventory.openTraffic { notes.append(open) }
+        notes += evidence.news
+        for (host, slots) in evidence.slots.sorted(by: { $0.key < $1.key }) where slots.runs != slots.next {
+            let runs = slots.runs.isEmpty ? "the program that was installed" : slots.runs
+            notes.append("\(host) runs \(runs) and is started with \(slots.next) next: \(evidence.applyCommand)")
+        }
+        let running = evidence.slots.filter { !$0.value.runs.isEmpty }.sorted { $0.key < $1.key }
+        let programs = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
+        if programs.count > 1 {
+            let list = programs.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
+            drift.append("members run different programs (\(list)): covey upgrade continues, covey rollback goes back")
+        }
+        judgeSilence(evidence.silentAgents)
+        for (host, troubles) in evidence.troubles.sorted(by: { $0.key < $1.key }) {
+            for trouble in troubles { worsen(.atRisk, "\(host): \(trouble)") }
+        }
+        for (host, warnings) in evidence.warnings.sorted(by: { $0.key < $1.key }) {
+            for warning in warnings { worsen(.degraded, "\(host): \(warning)") }
+        }
+        for (host, files) in evidence.ownSettings.sorted(by: { $0.key < $1.key }) {
+            notes.append("\(host) has settings of its own: \(files.joined(separator: "; "))")
+        }
+        for (host, differences) in evidence.differences.sorted(by: { $0.key < $1.key }) {
+            drift += differences.map { "\(host): \($0)" }
+        }
+        if !evidence.differences.isEmpty { drift.append("\(evidence.applyCommand) corrects this; --dry-run shows how") }
+        guard let ledger else { return }
+        drift += Self.differences(inventory, ledger)
+        if inventory.digest != ledger.digest, inventory.generation < evidence.generationInEffect {
+            drift.append(
+                "this inventory is older than the one in effect (generation \(inventory.generation), \(evidence.generationInEffect) is in "
+                    + "effect): fetch the newer file")
+        } else if inventory.digest != ledger.digest {
+            drift.append(
+                "the inventory has changed since it took effect (generation \(ledger.generation)); "
+                    + "\(evidence.applyCommand) applies it")
+        }
+        if ledger.state == .pending {
+            worsen(.unknown, "its bootstrap was interrupted; \(evidence.applyCommand) continues it")
+        }
+    }
+
+    /// For a cluster whose certificates and ledger are available.
+    package init(_ inventory: Inventory, _ ledger: Ledger?, _ views: [String: MemberView], certificates: [String: Int64]?) {
+        self.init(inventory, Evidence(ledger: ledger, certificates: certificates), views)
+    }
+
+    /// Members that the inventory no longer has.
+    package static func strangers(_ inventory: Inventory, _ ledger: Ledger?) -> [Inventory.Host] {
+        (ledger?.members ?? []).compactMap { member in
+            guard !inventory.hosts.contains(where: { $0.peerURL == member.peerURL }) else { return nil }
+            var host = member.host(clientPort: inventory.hosts.first?.clientPort ?? 2379)
+            host.clientsUseTLS = !inventory.clientCA.isNone
+            return host
+        }
+    }
+
+    /// Tells what to change in the inventory so that it matches the cluster.
+    private static func differences(_ inventory: Inventory, _ ledger: Ledger) -> [String] {
+        var found: [String] = []
+        for host in inventory.hosts where ledger.has(host) != (host.role == .voter) {
+            found.append(
+                ledger.has(host)
+                    ? "\(host.name) is a member, but the inventory calls it a spare; to keep it a member, write role: voter there"
+                    : "\(host.name) is not a member, but the inventory calls it a voter; to keep it out, write role: spare there"
+            )
+        }
+        for host in strangers(inventory, ledger) {
+            found.append(
+                "\(host.name) (\(host.peerURL)) is a member, but the inventory lacks it; add it there as a voter")
+        }
+        return found
+    }
+
+    private mutating func worsen(_ to: Level, _ reason: String) {
+        level = max(level, to)
+        reasons.append(reason)
+    }
+
+    private mutating func judge(_ inventory: Inventory) {
+        let voting = rows.filter { $0.isMember && $0.view?.facts?.isLearner != true }
+        let silent = rows.filter { if $0.isMember, case .unreachable? = $0.view?.health { true } else { false } }
+        if votersHealthy < quorum, cannotTell(voting) {
+            worsen(
+                .unknown,
+                "no member answers, so it is unknown whether they serve: this machine may be cut off, or shows the wrong certificates")
+        } else if votersHealthy < quorum {
+            worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
+            // A member that answers but has no leader only waits for the others.
+            let silent = voting.filter { $0.view?.facts == nil }.map(\.host.name)
+            let needed = quorum - (voters - silent.count)
+            reasons.append(
+                needed > 0
+                    ? "\(needed) of these bring it back: \(silent.joined(separator: ", "))"
+                    : "\(voters - silent.count) of \(voters) answer, and they elect no leader. "
+                        + "Whether they reach each other: covey certs verify"
+            )
+        } else if leader == nil {
+            worsen(.noQuorum, "no healthy voter leads")
+        } else if votersHealthy < voters {
+            let level: Level = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
+            worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
+        } else if tolerance < min(inventory.minimumTolerance, voters - quorum) {
+            worsen(.degraded, "\(tolerance) voters may fail, the policy requires \(inventory.minimumTolerance)")
+        }
+        for row in silent {
+            guard case .unreachable(let reason)? = row.view?.health else { continue }
+            let unit = row.unit.map { "; its unit is \($0)" } ?? ""
+            reasons.append("\(row.host.name) does not answer: \(reason)\(unit)")
+        }
+        for row in rows where row.isMember {
+            if case .unhealthy(let reason)? = row.view?.health { reasons.append("\(row.host.name): \(reason)") }
+            judge(row, inventory)
+        }
+        let ids = Set(rows.filter(\.isMember).compactMap { $0.view?.facts?.clusterID })
+        if ids.count > 1 { worsen(.unknown, "members are of \(ids.count) different clusters") }
+        if let id = ids.first, ids.count == 1, !clusterID.isEmpty, UInt64(clusterID, radix: 16) != id {
+            worsen(.unknown, "cluster \(String(id, radix: 16)) answers, the ledger says \(clusterID)")
+        }
+    }
+
+    /// No member was heard, and those whose state is unknown would be enough for a quorum. A member is known to be down when its
+    /// host refuses connections, or when its agent says so.
+    private func cannotTell(_ voting: [Row]) -> Bool {
+        guard voting.allSatisfy({ $0.view?.facts == nil || $0.age != nil }) else { return false }
+        return voting.count(where: { $0.view?.isAnswering != true && $0.view?.isRefused != true && $0.unit == nil }) >= quorum
+    }
+
+    /// Nobody has looked at the disk, the files and the certificates of a member whose agent is silent, so it is not said to be well.
+    private mutating func judgeSilence(_ agents: Set<String>) {
+        let unseen = rows.filter { $0.isMember && $0.view?.isAnswering == true && agents.contains($0.host.name) }.map(\.host.name)
+        for host in agents.sorted() where !unseen.contains(host) { notes.append("the agent of \(host) does not answer") }
+        guard !unseen.isEmpty else { return }
+        let who = unseen.count == 1 ? "the agent of \(unseen[0]) does" : "the agents of \(unseen.joined(separator: ", ")) do"
+        worsen(
+            .degraded,
+            "\(who) not answer, so nobody looks after disks, files and certificates there. On the host: systemctl status covey-agent")
+    }
+
+    private mutating func judge(_ row: Row, _ inventory: Inventory) {
+        let host = row.host.name
+        if let facts = row.view?.facts, row.age == nil {
+            if let lag = row.lag, lag > MemberView.lagMax { worsen(.degraded, "\(host) is \(lag) entries behind") }
+            if let time = row.syncTime, time > inventory.syncTimeRefused {
+                worsen(
+                    .atRisk,
+                    "\(host): its disk is slow, 1 of 100 syncs of its log takes \(time / 1_000_000) ms or more; "
+                        + "\(inventory.syncTimeRefused / 1_000_000) ms are allowed at most (storage.maxFsyncP99)")
+            }
+            for error in facts.errors { worsen(.atRisk, "\(host): \(error)") }
+            if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
+                worsen(
+                    .atRisk,
+                    "\(host): the store has \(SizeText.format(facts.storeBytes)) of \(SizeText.format(inventory.quotaBytes))"
+                )
+            }
+        }
+    }
+
+    private mutating func judgeCertificate(_ row: Row, _ inventory: Inventory) {
+        let host = row.host.name
+        switch row.certificateSecondsLeft {
+        case nil: worsen(.atRisk, "\(host): its certificate cannot be read")
+        case .some(let left) where left <= 0: worsen(.atRisk, "\(host): its certificate has expired")
+        case .some(let left) where left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4):
+            worsen(.atRisk, "\(host): its certificate is valid for \(Self.age(left)) more")
+        default: break
+        }
+    }
+
+    /// `21 d`, `5 h`, `3 min`.
+    package static func age(_ seconds: Int64) -> String {
+        if seconds >= 2 * 86_400 { return "\(seconds / 86_400) d" }
+        return seconds >= 2 * 3_600 ? "\(seconds / 3_600) h" : "\(seconds / 60) min"
+    }
+}

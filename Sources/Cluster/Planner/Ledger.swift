@@ -1,0 +1,185 @@
+// Records the cluster that exists, as opposed to the one that is wanted. It is written as pending before a cluster is made, and as
+// active once the cluster is proven to work; from then on members are started as `existing`. Whether a cluster is new is never
+// guessed from which members answer, because a wrong guess splits the cluster.
+
+import Inventory
+import JSON
+import Primitives
+
+package struct Ledger: Sendable, Equatable {
+    package enum State: String, Sendable { case pending, active }
+
+    package struct Member: Sendable, Equatable {
+        package var name: String
+        package var peerURL: String
+        /// The member was about to be started at least once, so it should have data.
+        package var wasStarted = false
+        /// The member's id in hexadecimal; empty until the cluster is proven to work.
+        package var id = ""
+
+        package init(name: String, peerURL: String, wasStarted: Bool = false, id: String = "") {
+            self.name = name
+            self.peerURL = peerURL
+            self.wasStarted = wasStarted
+            self.id = id
+        }
+
+        /// The host as an inventory would describe it, for use without an inventory. The client port is a guess.
+        package func host(clientPort: Int) -> Inventory.Host {
+            var address = peerURL.split(separator: "/").last.map(String.init) ?? peerURL
+            var port = 0
+            if let colon = address.lastIndex(of: ":"), let number = Int(address[address.index(after: colon)...]) {
+                port = number
+                address = String(address[..<colon])
+            }
+            if address.hasPrefix("[") && address.hasSuffix("]") { address = String(address.dropFirst().dropLast()) }
+            var host = Inventory.Host(name: name, address: address, clientPort: clientPort, peerPort: port)
+            host.peersUseTLS = !peerURL.hasPrefix("http://")
+            return host
+        }
+    }
+
+    /// An earlier incarnation of the cluster, which this one replaced according to an operator's signed notice (`Succession`).
+    package struct Predecessor: Sendable, Equatable {
+        package var token: String
+        package var notice: String
+        package var certificate: String
+
+        package init(token: String, notice: String, certificate: String) {
+            self.token = token
+            self.notice = notice
+            self.certificate = certificate
+        }
+
+        package init?(_ json: JSONValue) {
+            guard let token = json["token"]?.string, let notice = json["notice"]?.string, let certificate = json["certificate"]?.string
+            else { return nil }
+            self.init(token: token, notice: notice, certificate: certificate)
+        }
+
+        package var json: JSONValue {
+            .object([.init("token", .string(token)), .init("notice", .string(notice)), .init("certificate", .string(certificate))])
+        }
+    }
+
+    package static let format = 1
+
+    package var cluster: String
+    package var state: State
+    /// A random text that is new for each bootstrap.
+    package var token: String
+    /// The cluster's id in hexadecimal; empty until the cluster is proven to work.
+    package var clusterID = ""
+    /// The time of the bootstrap, in seconds since 1970.
+    package var bootstrapped: Int64 = 0
+    /// Goes up with each inventory that takes effect.
+    package var generation: Int64
+    /// The digest of the inventory in effect.
+    package var digest: InventoryDigest
+    package var members: [Member]
+    /// The cluster was rebuilt from a copy of its data and is not complete yet, so clients have to wait.
+    package var isClosed = false
+    /// The incarnations that this cluster replaced. A host with a ledger of one of these was away, and is no longer a member.
+    package var replaced: [Predecessor] = []
+
+    /// The ledger of a cluster that is about to be created.
+    package static func pending(_ inventory: Inventory, token: String) -> Ledger {
+        Ledger(
+            cluster: inventory.name, state: .pending, token: token, generation: max(1, inventory.generation),
+            digest: inventory.digest,
+            members: inventory.voters.map { Member(name: $0.name, peerURL: $0.peerURL) })
+    }
+
+    /// Compares addresses, because a renamed host is still the same member.
+    package func has(_ host: Inventory.Host) -> Bool { members.contains { $0.peerURL == host.peerURL } }
+
+    /// Whether the host has a member whose addition was completed.
+    package func hasStarted(_ host: Inventory.Host) -> Bool { members.contains { $0.peerURL == host.peerURL && $0.wasStarted } }
+
+    /// Prefers active ledgers to pending ones, then the one with the highest generation.
+    package static func newest(_ ledgers: some Sequence<Ledger>) -> Ledger? {
+        ledgers.max { ($0.state == .active ? 1 : 0, $0.generation) < ($1.state == .active ? 1 : 0, $1.generation) }
+    }
+
+    /// Puts an inventory into effect, with a new generation when it differs from the last one.
+    package mutating func take(_ inventory: Inventory) {
+        if inventory.digest != digest { generation = max(generation + 1, inventory.generation) }
+        generation = max(generation, inventory.generation)
+        digest = inventory.digest
+    }
+
+    // MARK: As a file
+
+    package var json: JSONValue {
+        // Fields that most ledgers do not need are left out, so that existing ledgers stay the same to the byte.
+        let more: [JSONValue.Member] =
+            (isClosed ? [.init("closed", .bool(true))] : [])
+            + (replaced.isEmpty ? [] : [.init("replaced", .array(replaced.map(\.json)))])
+        return .object(
+            [
+                .init("format", .number(Self.format)), .init("cluster", .string(cluster)),
+                .init("state", .string(state.rawValue)),
+                .init("token", .string(token)), .init("clusterID", .string(clusterID)),
+                .init("bootstrapped", .number(bootstrapped)), .init("generation", .number(generation)),
+                .init("digest", .string(digest.hex)),
+                .init(
+                    "members",
+                    .array(
+                        members.map { member in
+                            .object([
+                                .init("name", .string(member.name)), .init("peerURL", .string(member.peerURL)),
+                                .init("wasStarted", .bool(member.wasStarted)), .init("id", .string(member.id)),
+                            ])
+                        })),
+            ] + more)
+    }
+
+    /// Nil when the JSON is not a ledger of this format.
+    package init?(_ json: JSONValue) {
+        guard json["format"]?.int64 == Int64(Self.format), let cluster = json["cluster"]?.string,
+            let state = json["state"]?.string.flatMap(State.init(rawValue:)), let token = json["token"]?.string,
+            let clusterID = json["clusterID"]?.string, let bootstrapped = json["bootstrapped"]?.int64,
+            let generation = json["generation"]?.int64, let digest = json["digest"]?.string,
+            let list = json["members"]?.array
+        else { return nil }
+        var members: [Member] = []
+        for item in list {
+            guard let name = item["name"]?.string, let url = item["peerURL"]?.string,
+                let wasStarted = item["wasStarted"]?.bool, let id = item["id"]?.string
+            else { return nil }
+            members.append(Member(name: name, peerURL: url, wasStarted: wasStarted, id: id))
+        }
+        self.init(
+            cluster: cluster, state: state, token: token, clusterID: clusterID, bootstrapped: bootstrapped,
+            generation: generation, digest: InventoryDigest(hex: digest), members: members)
+        isClosed = json["closed"]?.bool ?? false
+        replaced = (json["replaced"]?.array ?? []).compactMap { Predecessor($0) }
+    }
+
+    package init(
+        cluster: String, state: State, token: String, clusterID: String = "", bootstrapped: Int64 = 0,
+        generation: Int64,
+        digest: InventoryDigest, members: [Member]
+    ) {
+        self.cluster = cluster
+        self.state = state
+        self.token = token
+        self.clusterID = clusterID
+        self.bootstrapped = bootstrapped
+        self.generation = generation
+        self.digest = digest
+        self.members = members
+    }
+}
+
+extension Ledger {
+    /// Nil when the text is empty or not a ledger.
+    package init?(text: String) {
+        guard !text.isEmpty, let json = try? JSONValue(parsing: text) else { return nil }
+        self.init(json)
+    }
+}
+
+extension Inventory.Engine {
+    package var name: String { program == nil ? "covey" : "etcd" }
+}

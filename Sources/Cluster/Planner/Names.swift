@@ -1,0 +1,47 @@
+// The name and address of a host, names that are safe in paths, and the hash that identifies a text.
+
+import Formats
+import JSON
+import Primitives
+
+/// The name and address of this host, written when it joined.
+package struct HostRecord: Sendable, Equatable {
+    package var name: String
+    package var address: String
+    package var port: Int
+
+    package static let defaultPort = 2378
+
+    package init(name: String, address: String, port: Int) {
+        self.name = name
+        self.address = address
+        self.port = port
+    }
+
+    package init?(_ json: JSONValue) {
+        guard let name = json["name"]?.string, let address = json["address"]?.string, let port = json["port"]?.int64
+        else {
+            return nil
+        }
+        self.init(name: name, address: address, port: Int(port))
+    }
+
+    package var json: JSONValue {
+        .object([.init("name", .string(name)), .init("address", .string(address)), .init("port", .number(port))])
+    }
+}
+
+/// Names become parts of paths.
+package func isPlainName(_ name: String) -> Bool {
+    !name.isEmpty && name.utf8.count <= 63 && !name.hasPrefix(".") && !name.hasPrefix("-") && name != "agent"
+        && name.utf8.allSatisfy { byte in
+            switch byte {
+            case 0x30...0x39, 0x41...0x5a, 0x61...0x7a, 0x2d, 0x2e, 0x5f: true
+            default: false
+            }
+        }
+}
+
+package enum InventoryHash {
+    package static func of(_ text: String) -> String { Hexadecimal.encode(SHA256.of(Array(text.utf8))) }
+}

@@ -1,0 +1,66 @@
+// Finds out how slow a member's disk is from the member's own histogram of log syncs. No test has to write to a disk that is in
+// use.
+
+import Primitives
+
+package struct SyncTimes: Sendable {
+    package static let family = "etcd_disk_wal_fsync_duration_seconds_bucket{le=\""
+    /// Fewer syncs say nothing about the slowest one in a hundred, unless they are few because each takes so long.
+    package static let syncsMin: UInt64 = 100
+    /// A member that waits for its disk for more than one part in this many of the time has a slow disk.
+    private static let waitingShare: UInt64 = 4
+    private static let span: UInt64 = 70_000_000_000
+
+    private struct Look: Sendable {
+        var at: UInt64
+        var buckets: LatencyBuckets
+    }
+
+    /// The oldest first.
+    private var looks: [Look] = []
+
+    package init() {}
+
+    /// Takes a page of metrics. When the member was restarted, its counts begin at zero, so earlier looks are dropped.
+    package mutating func saw(_ page: String, at now: UInt64) {
+        var buckets = LatencyBuckets()
+        for line in page.split(separator: "\n") { if let (bound, count) = Self.bucket(line) { buckets.add(bound, count) } }
+        guard !buckets.all.isEmpty else { return }
+        if let last = looks.last?.buckets, buckets.since(last) == nil { looks = [] }
+        looks.append(Look(at: now, buckets: buckets))
+        looks.removeAll { now &- $0.at > Self.span }
+    }
+
+    /// The 99th percentile of the syncs in the last minute, in nanoseconds; nil when there were too few, or no recent look. When
+    /// there were few because the member was waiting for its disk all the time, it is a lower bound of the median instead.
+    package func slowest(at now: UInt64) -> UInt64? {
+        guard let first = looks.first, let last = looks.last, now &- last.at < Self.span,
+            let buckets = last.buckets.since(first.buckets), buckets.total > 0
+        else { return nil }
+        if buckets.total < Self.syncsMin { return Self.waits(buckets, last.at &- first.at) }
+        return buckets.quantile(0.99).map(Self.nanoseconds)
+    }
+
+    private static func waits(_ buckets: LatencyBuckets, _ time: UInt64) -> UInt64? {
+        var waited = 0.0
+        var (lower, half) = (LatencyBuckets.Bucket(bound: 0, count: 0), 0.0)
+        for bucket in buckets.all where bucket.count >= lower.count {
+            waited += Double(bucket.count - lower.count) * max(0, lower.bound)
+            if lower.count * 2 < buckets.total { half = lower.bound }
+            lower = bucket
+        }
+        return nanoseconds(waited) > time / waitingShare ? nanoseconds(half) : nil
+    }
+
+    /// The result is capped at about a century, so that no page can cause an overflow.
+    private static func nanoseconds(_ seconds: Double) -> UInt64 { UInt64(min(max(0, seconds), 3e9) * 1e9) }
+
+    private static func bucket(_ line: Substring) -> (bound: Double, count: UInt64)? {
+        guard line.hasPrefix(family) else { return nil }
+        let rest = line.dropFirst(family.count)
+        guard let end = rest.firstIndex(of: "\""), let bound = Double(rest[..<end]),
+            let count = rest.split(separator: " ").last.flatMap({ Double($0) }), count >= 0, count < 1e18
+        else { return nil }
+        return (bound, UInt64(count))
+    }
+}

@@ -1,0 +1,81 @@
+// Tells people why a command is waiting: after three seconds, again when the reason changes, and otherwise every half minute. It
+// also notices when waiting is pointless because a server crashes again and again.
+
+import Protobuf
+
+/// Decides when to print a line. Times are monotonic nanoseconds.
+package struct Waiting: Sendable {
+    package static let silence: UInt64 = 3_000_000_000
+    /// The shortest time between two lines. Numbers in a reason change all the time, and each change would give a new line.
+    private static let changed: UInt64 = 10_000_000_000
+    private static let unchanged: UInt64 = 30_000_000_000
+
+    private var toldAt: UInt64?
+    private var told = ""
+    private let began: UInt64
+
+    package init(since now: UInt64) { began = now }
+
+    /// Whether it is time to look for the reason again.
+    package func isDue(at now: UInt64) -> Bool {
+        guard let toldAt else { return now - began >= Self.silence }
+        return now - toldAt >= Self.changed
+    }
+
+    /// Nil when the same reason was just given.
+    package mutating func line(_ reason: String, at now: UInt64) -> String? {
+        guard isDue(at: now), reason != told || now - (toldAt ?? 0) >= Self.unchanged else { return nil }
+        (toldAt, told) = (now, reason)
+        return "waits (\((now - began) / 1_000_000_000) s): \(reason)"
+    }
+}
+
+/// A server that is starting, observed repeatedly through its supervisor.
+package struct Starting: Sendable {
+    /// How many times the server may end before the wait is given up, and at how many looks in a row it must be down. At the first
+    /// look, a start that was ordered may not have begun yet.
+    package static let endsMax: UInt32 = 3
+    private static let looksDown = 5
+
+    private let endsMax: UInt32
+    private var first: UInt32?
+    private var last: UInt32 = 0
+    private var down = 0
+
+    package init(endsMax: UInt32 = Starting.endsMax) { self.endsMax = endsMax }
+
+    /// Why the server will not start; nil while it still may.
+    package mutating func hopeless(_ unit: AgentPB.UnitState) -> String? {
+        // A manual start resets the supervisor's count.
+        if unit.restarts < last { first = 0 }
+        last = unit.restarts
+        let ends = unit.restarts - (first ?? unit.restarts)
+        first = first ?? unit.restarts
+        down = unit.active == "inactive" || unit.active == "failed" ? down + 1 : 0
+        if ends >= endsMax { return "its server ended \(ends) times since it was started\(unit.said)" }
+        return down >= Self.looksDown ? "its server is \(unit.active), exit \(unit.exitStatus)\(unit.said)" : nil
+    }
+}
+
+extension AgentPB.UnitState {
+    /// The last words of the server, to be appended to a sentence.
+    package var said: String { lastWords.isEmpty ? "" : "; it said: \(lastWords)" }
+
+    /// `activating (auto-restart)`
+    package var words: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }
+}
+
+extension AgentPB.Operation {
+    /// An operator may be waiting for a member that fetches its data, which is not a step.
+    private static let atWork: Int64 = 120
+
+    /// Advice for the one who came second, who must not give up an operation on which somebody is still working.
+    package func advice(now: Int64) -> String {
+        let idle = max(0, now - changed)
+        let wait = "Wait until it has ended (covey op show \(id)), then try again."
+        guard idle >= Self.atWork else { return wait }
+        return wait
+            + "\nIts last step was \(ClusterReport.age(idle)) ago. If nobody is working on it, continue it: covey op resume \(id); "
+            + "or give it up: covey op abort \(id)"
+    }
+}

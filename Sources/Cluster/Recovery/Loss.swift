@@ -1,0 +1,82 @@
+// Estimates which writes are lost when the cluster goes on with one member's data, as far as the survivors can know.
+//
+// A write is acknowledged once a majority has it in its logs. Members tell each other every second what they have acknowledged, so
+// a survivor knows how far the lost members were a moment before. An entry that a majority had but the best remaining log lacks is
+// certainly lost. An entry that fewer members had may never have been acknowledged.
+//
+//     h1 (left)   ... 1040 1041                  h1 ends at 1041
+//     h2 (lost)   ... 1040 1041 1042 1043        h2 and h3 had 1042: lost for certain
+//     h3 (lost)   ... 1040 1041 1042             1043: perhaps
+//
+// A member that led has every write acknowledged during its leadership, because entries are sent from its log.
+
+import Primitives
+
+package struct Loss: Sendable, Equatable {
+    /// The end of the log with which the cluster would continue.
+    package var best: Remains.End
+    /// The last entry that a majority had but the best log lacks; nil when no survivor knows of one.
+    package var certain: Remains.End?
+    /// The last entry that any lost member had but the best log lacks; nil when no survivor knows of one.
+    package var perhaps: Remains.End?
+    /// The member with the best log was the leader when the others were lost.
+    package var hasLed: Bool
+    /// Entries at the end of its log that may never have been confirmed to a client. They take effect from now on.
+    package var unsettled: LogIndex
+
+    package init(of best: Remains, among witnesses: [Remains]) {
+        let end = best.end
+        self.best = end
+        let voters = best.voters.map(\.id)
+        let told = witnesses.flatMap(\.acknowledged)
+        let had = voters.map { voter -> Remains.End in
+            let own = witnesses.filter { $0.member == voter }.map(\.end)
+            return (own + told.filter { $0.member == voter }.map(\.end)).max() ?? Remains.End()
+        }.sorted(by: >)
+        let majority = voters.count / 2
+        let settled = majority < had.count && had[majority] > end ? had[majority] : nil
+        certain = settled
+        perhaps = had.first.flatMap { $0 > end && $0 != settled ? $0 : nil }
+        let followers = Set(told.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
+        // A follower that joined after the election voted for nobody, and votes alone would not show who led.
+        let wasElected = best.led == best.term || best.vote == best.member && followers.count >= majority
+        hasLed = best.end.term == best.term && wasElected && !told.contains { $0.term > best.term }
+        unsettled = best.end.index - min(best.end.index, max(best.commit, best.applied))
+    }
+
+    /// Explains the loss to the person who decides. `name`: the member whose data is used; `lost`: the others; `changed`: when its
+    /// store was last written.
+    package func sentences(_ name: String, lost: [String], changed: String) -> [String] {
+        let others = lost.isEmpty ? "the others" : lost.joined(separator: " and ")
+        var all: [String] = []
+        if let certain {
+            all.append(
+                "LOST FOR CERTAIN: \(Self.count(from: best, to: certain)) that a majority had acknowledged, up to \(certain); \(name) ends "
+                    + "at \(best).")
+        }
+        if let perhaps {
+            let from = certain ?? best
+            all.append("Perhaps lost: \(Self.count(from: from, to: perhaps)) more that some had, up to \(perhaps).")
+        }
+        if certain == nil && perhaps == nil {
+            all.append(
+                hasLed
+                    ? "Nothing, as far as is known: \(name) led, so it has every write that was acknowledged until it lost the others."
+                    : "Nothing, as far as is known. What was acknowledged in the last second before the others were lost may be missing.")
+        }
+        all.append("\(name) was written last at \(changed). Whatever \(others) took without it after that is lost.")
+        if unsettled > 0 {
+            all.append(
+                "\(unsettled) \(unsettled == 1 ? "entry" : "entries") at the end of its log may never have been confirmed to a client; "
+                    + "they take effect.")
+        }
+        return all
+    }
+
+    /// An entry is at most one change. When the terms differ, there may be other entries that nobody here can count.
+    private static func count(from: Remains.End, to: Remains.End) -> String {
+        guard to.index > from.index else { return "changes" }
+        let count = to.index - from.index
+        return count == 1 ? "1 change" : "up to \(count) changes"
+    }
+}

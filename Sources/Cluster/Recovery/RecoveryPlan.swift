@@ -1,0 +1,103 @@
+// The result of `covey recover plan`, saved as a file for somebody to decide about. There is then time to read it, to ask others,
+// and to wait for a host that may come back. The plan stays valid as long as the hosts still have the data it names.
+
+import JSON
+import Primitives
+
+package struct RecoveryPlan: Sendable, Equatable {
+    package static let format: Int64 = 1
+
+    package struct Survivor: Sendable, Equatable {
+        package var name: String
+        package var end: Remains.End
+
+        package init(name: String, end: Remains.End) {
+            self.name = name
+            self.end = end
+        }
+    }
+
+    package var cluster: String
+    /// The token of the incarnation that ends.
+    package var token: String
+    /// Seconds since 1970.
+    package var made: Int64
+    /// The member whose data is used, then the others that have data.
+    package var survivors: [Survivor]
+    /// Voters without data, or without any sign of life. Whoever applies the plan confirms that they will stay off.
+    package var lost: [String]
+    /// Added to the revision.
+    package var bump: Int64
+    /// Sentences that say what will be lost.
+    package var losses: [String]
+
+    package init(
+        cluster: String, token: String, made: Int64, survivors: [Survivor], lost: [String], bump: Int64, losses: [String]
+    ) {
+        self.cluster = cluster
+        self.token = token
+        self.made = made
+        self.survivors = survivors
+        self.lost = lost
+        self.bump = bump
+        self.losses = losses
+    }
+
+    package var best: Survivor { survivors[0] }
+
+    /// Why the plan must not be carried out in the present situation; nil when it may.
+    package func objection(_ now: Survey) -> String? {
+        let returned = now.witnesses.filter { witness in
+            lost.contains(witness.name) && (witness.isRunning || witness.remains != nil)
+        }.map(\.name)
+        if !returned.isEmpty {
+            return "\(returned.joined(separator: " and ")) came back, and may have what was thought lost"
+        }
+        if case .isWhole = now.verdict { return "a majority of the voters has its data: nothing has to be given up" }
+        for survivor in survivors {
+            guard let remains = now.ranked.first(where: { $0.name == survivor.name })?.remains else {
+                return "the data of \(survivor.name) cannot be read any more"
+            }
+            if remains.end != survivor.end { return "the log of \(survivor.name) ends at \(remains.end) now, not at \(survivor.end)" }
+        }
+        return now.best?.name == best.name ? nil : "\(now.best?.name ?? "nobody") has most now, not \(best.name)"
+    }
+
+    // MARK: As a file
+
+    package var json: JSONValue {
+        .object([
+            .init("schemaVersion", .number(Self.format)), .init("kind", .string("RecoveryPlan")), .init("cluster", .string(cluster)),
+            .init("token", .string(token)), .init("made", .number(made)),
+            .init(
+                "survivors",
+                .array(
+                    survivors.map {
+                        .object([
+                            .init("name", .string($0.name)), .init("lastTerm", .number($0.end.term)),
+                            .init("lastIndex", .number($0.end.index)),
+                        ])
+                    })),
+            .init("lost", .array(lost.map { .string($0) })), .init("bumpRevision", .number(bump)),
+            .init("losses", .array(losses.map { .string($0) })),
+        ])
+    }
+
+    /// Nil when the JSON is not a plan of this format.
+    package init?(_ json: JSONValue) {
+        guard json["schemaVersion"]?.int64 == Self.format, json["kind"]?.string == "RecoveryPlan", let cluster = json["cluster"]?.string,
+            let token = json["token"]?.string, let made = json["made"]?.int64, let list = json["survivors"]?.array, !list.isEmpty,
+            let lost = json["lost"]?.array, let bump = json["bumpRevision"]?.int64, bump > 0, let losses = json["losses"]?.array
+        else { return nil }
+        var survivors: [Survivor] = []
+        for one in list {
+            guard let name = one["name"]?.string, let term = one["lastTerm"]?.uint64, let index = one["lastIndex"]?.uint64 else {
+                return nil
+            }
+            survivors.append(Survivor(name: name, end: Remains.End(term: term, index: index)))
+        }
+        self.init(
+            cluster: cluster, token: token, made: made, survivors: survivors, lost: lost.compactMap(\.string), bump: bump,
+            losses: losses.compactMap(\.string))
+    }
+}

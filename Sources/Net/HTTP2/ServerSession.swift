@@ -1,0 +1,316 @@
+// The server's side of HTTP/2 (RFC 9113): bytes in, events to the owner, bytes out. It has no socket. Frames and header compression
+// are our own code, because a general library was the most expensive part of a small call.
+//
+//     receive -> frame by frame (ServerSession+Receiving) -> events
+//     respond -> the stream takes its turn (ServerSession+Sending) -> send
+//
+// Events come during `receive`, and `streamClosed` also during `send`. The owner may answer at once or later. It fetches output
+// with `send`, in pieces. The peer's windows are reopened only when the owner has processed the bytes (`consume`); that is the
+// backpressure.
+//
+// A small unary call costs one look into the cache of heads, which copies some hundred bytes, two look-ups of the stream, and the
+// three frames of the answer, written in one piece into the output. It allocates nothing.
+
+import Primitives
+
+package protocol ServerSessionOwner: AnyObject {
+    /// Called when the head of a request is complete and valid.
+    func requestStarted(_ slot: Int)
+    /// Called for each piece of the body, which is borrowed.
+    func requestBody(_ slot: Int, _ bytes: RawSpan)
+    /// Called when the peer has sent the whole request.
+    func requestEnded(_ slot: Int)
+    /// Called when a stream has ended or was reset by either side, before its slot is reused.
+    func streamClosed(_ slot: Int, errorCode: UInt32)
+    /// Called between two frames when a queue that was too long (`wantsRoom`) is short again.
+    func roomAvailable(_ slot: Int)
+    func pingReceived()
+    func pingAcknowledged()
+}
+
+@safe @usableFromInline
+package final class ServerSession {
+    package struct Limits: Sendable {
+        package var maxConcurrentStreams: UInt32 = .max
+        /// The initial window of each stream. Longer messages need permission (`welcome`). It is small, because peers can open many
+        /// streams, but large enough for nearly all messages.
+        package var streamWindow: Int32 = 1 << 18
+        package var connectionWindow: Int32 = 1 << 24
+        package var maxHeadBytes = 64 * 1024
+        /// In how many frames a header block may be continued.
+        package var continuationsMax = 8
+        /// A producer that waits for room continues when the queue is down to this many bytes.
+        package var lowWater = 32 * 1024
+        /// The most bytes of answers that may wait on all streams together. Above this, new requests are refused in a way that lets
+        /// clients repeat them.
+        package var queuedBytesMax = 64 << 20
+        /// How many streams a peer may reset, at once and per second. A client whose calls all time out together is not an attack.
+        /// A client that does nothing else is one, and gets GOAWAY.
+        package var resetBurst: UInt64 = 20_000
+        package var resetsPerSecond: UInt64 = 2_000
+        /// How many answers to pings and settings may wait for the socket.
+        package var acknowledgementsMax = 1_000
+        /// How many bytes of frames that do not belong to an answer may wait for the socket.
+        package var controlBytesMax = 1 << 20
+        /// How many settings one frame may contain.
+        package var settingsMax = 32
+        /// How many empty DATA frames may follow each other.
+        package var emptyFramesMax = 10_000
+        /// How many SETTINGS a peer may send, at once and per second. A client sends them at the start, and when it finds that the
+        /// connection has more bandwidth than it thought. Each may affect all its streams.
+        package var settingsBurst: UInt64 = 1_000
+        package var settingsPerSecond: UInt64 = 100
+        /// The gRPC metadata that somebody reads, in lower case. Other fields of a large head are not stored. Nil: all of them.
+        package var metadataRead: [String]?
+
+        package init() {}
+    }
+
+    // The owner keeps the session and outlives it. The session never keeps the owner alive.
+    unowned(unsafe) let owner: any ServerSessionOwner
+    package let limits: Limits
+    /// The protocol was violated beyond repair: flush pending output and close.
+    package internal(set) var isFinished = false
+
+    @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
+    var index = StreamIndex()
+    private(set) var spares: SpareBuffers
+    /// Limits the number of open streams, and the memory of their large heads, for all sessions together.
+    private(set) var streamRoom: StreamRoom
+    var granted = 0
+    var largeHeads = 0
+    package private(set) var nextSerial: UInt64
+    package private(set) var openStreams = 0
+    /// The number of body bytes that wait on all streams.
+    package internal(set) var queuedBytes = 0
+    /// The highest stream that was accepted. Later ones that came after a GOAWAY are ignored.
+    package private(set) var highestStreamID: Int32 = 0
+    var highestSeenID: Int32 = 0
+
+    // Receiving.
+    var reading = Reading()
+    var decoder = HeaderDecoder()
+    var heads = HeadCache()
+    var trailers = FieldList()
+    /// The connection's window: the bytes received, and those that have been processed.
+    var received: Int32 = 0
+    var consumed: Int32 = 0
+    var resets: ResetBudget
+    var settingsLeft: ResetBudget
+    var receivedGoAway = false
+    var sentGoAway = false
+
+    // Sending.
+    /// Frames that belong to no answer, or end one; they go before everything else.
+    var control: [UInt8] = []
+    var waitingAcknowledgements = 0
+    var answerHeaders = AnswerHeaders()
+    /// The streams with something to send, in turn, and those that wait for the connection's window.
+    var forTurn = StreamQueue()
+    var forConnection = StreamQueue()
+    var sendWindow = 65_535
+    var peerStreamWindow = 65_535
+    /// The peer has changed the initial window, and the open streams have not been adjusted yet.
+    var pendingWindowChange = 0
+    var room: [(slot: Int, serial: UInt64)] = []
+    /// How often any stream had its turn to send.
+    package internal(set) var turnsTaken: UInt64 = 0
+
+    /// Streams get serials from `firstSerial` upwards.
+    package init(
+        owner: any ServerSessionOwner, limits: Limits = Limits(), firstSerial: UInt64 = 1, spares: SpareBuffers = SpareBuffers(),
+        streamRoom: StreamRoom = StreamRoom()
+    ) {
+        unsafe self.owner = owner
+        self.spares = spares
+        self.streamRoom = streamRoom
+        nextSerial = firstSerial
+        self.limits = limits
+        resets = ResetBudget(burst: limits.resetBurst, perSecond: limits.resetsPerSecond)
+        settingsLeft = ResetBudget(burst: limits.settingsBurst, perSecond: limits.settingsPerSecond)
+        let settings: [(id: UInt8, value: UInt32)] = [
+            (3, limits.maxConcurrentStreams), (4, UInt32(limits.streamWindow)), (6, UInt32(limits.maxHeadBytes)),
+        ]
+        control.append(addingCapacity: FrameHeader.size) { output in
+            output.appendFrame(FrameHeader.Kind.settings, flags: 0, stream: 0, length: 6 * settings.count)
+        }
+        for (id, value) in settings {
+            control.append(contentsOf: [0, id])
+            control.appendWord(value)
+        }
+        let more = limits.connectionWindow - 65_535
+        if more > 0 { control.appendFrame(FrameHeader.Kind.windowUpdate, word: UInt32(more)) }
+    }
+
+    deinit { streamRoom.give(granted + largeHeads) }
+
+    /// Gives back what the sessions of a loop share, before another thread goes on with this one.
+    package func leaveLoop() { joinLoop(SpareBuffers(), StreamRoom()) }
+
+    package func joinLoop(_ spares: SpareBuffers, _ streamRoom: StreamRoom) {
+        self.streamRoom.give(granted + largeHeads)
+        streamRoom.adopt(granted + largeHeads)
+        (self.spares, self.streamRoom) = (spares, streamRoom)
+    }
+
+    // MARK: Streams
+
+    /// Gives direct access to a stream's state. `body` must not call the session.
+    @inlinable @inline(__always)
+    package func withStream<R>(_ slot: Int, _ body: (inout ServerStream) -> R) -> R {
+        unsafe body(&pointer(toStream: slot).pointee)
+    }
+
+    /// Swift 6.3 crashes when `streams` itself is usable from other modules.
+    @usableFromInline
+    func pointer(toStream slot: Int) -> UnsafeMutablePointer<ServerStream> { unsafe streams.pointer(slot) }
+
+    /// The path of a request, borrowed.
+    package func withPath<R>(_ slot: Int, _ body: (RawSpan) -> R) -> R {
+        let stream = unsafe streams.pointer(slot)
+        let path = unsafe stream.pointee.places.path
+        return unsafe body(stream.pointee.head.bytes.rawSpan.extracting(Int(path.lowerBound)..<Int(path.upperBound)))
+    }
+
+    /// Call this before a large answer. It reuses the memory of the last one.
+    package func expectLargeAnswer(_ slot: Int) {
+        let stream = unsafe streams.pointer(slot)
+        if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = spares.take() }
+    }
+
+    /// Call this before more of a large answer is queued and little is waiting. The same few hundred kilobytes of memory are then
+    /// reused.
+    package func expectMore(_ slot: Int) {
+        let stream = unsafe streams.pointer(slot)
+        expectLargeAnswer(slot)
+        if unsafe stream.pointee.outboundStart > stream.pointee.queuedBytes {
+            unsafe stream.pointee.outbound.removeSubrange(..<stream.pointee.outboundStart)
+            unsafe stream.pointee.outboundStart = 0
+        }
+    }
+
+    package var slotCount: Int { unsafe streams.slotCount }
+
+    /// Whether the slot still contains the stream with this serial number.
+    package func isCurrent(_ slot: Int, _ serial: UInt64) -> Bool {
+        guard unsafe slot >= 0 && slot < streams.slotCount else { return false }
+        let stream = unsafe streams.pointer(slot)
+        return unsafe stream.pointee.isOpen && stream.pointee.serial == serial
+    }
+
+    func begin(_ streamID: Int32) -> Int {
+        let slot = unsafe streams.take()
+        let stream = unsafe streams.pointer(slot)
+        unsafe stream.pointee.streamID = streamID
+        unsafe stream.pointee.serial = nextSerial
+        unsafe stream.pointee.isOpen = true
+        unsafe stream.pointee.sendWindow = peerStreamWindow - pendingWindowChange
+        nextSerial &+= 1
+        openStreams &+= 1
+        highestStreamID = streamID
+        index.insert(streamID, slot)
+        return slot
+    }
+
+    /// The last event that the owner receives for a stream.
+    func close(_ slot: Int, _ errorCode: UInt32) {
+        unsafe owner.streamClosed(slot, errorCode: errorCode)
+        let stream = unsafe streams.pointer(slot)
+        queuedBytes -= unsafe stream.pointee.counted
+        // Nobody will process what is left of the stream. (Bytes that arrive later are credited then.)
+        var left = unsafe stream.pointee.received - stream.pointee.consumed
+        if reading.dataSlot == slot {
+            if reading.isInData { left -= Int32(truncatingIfNeeded: reading.dataLeft) }
+            reading.dataSlot = -1
+        }
+        if left > 0 { consumeOfConnection(left) }
+        switch unsafe stream.pointee.waits {
+        case .nowhere: break
+        case .forTurn: unsafe forTurn.remove(slot, &streams)
+        case .forConnection: unsafe forConnection.remove(slot, &streams)
+        }
+        if unsafe stream.pointee.head.bytes.count > FieldList.largeBytes { unsafe forgetHead(stream) }
+        index.remove(unsafe stream.pointee.streamID)
+        unsafe stream.pointee.reset()
+        openStreams &-= 1
+        unsafe streams.giveBack(slot)
+    }
+
+    /// Reserves room for sixteen more streams, a kilobyte each. Returns false when there is none, or the limit is reached.
+    func grantMore() -> Bool {
+        let more = min(16, Int(limits.maxConcurrentStreams) - granted)
+        guard more > 0, streamRoom.take(more, held: granted + largeHeads) else { return false }
+        granted += more
+        return true
+    }
+
+    /// Reserves room for a head that is larger than the share of a stream. Returns false when there is none.
+    func keepLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
+        let kilobytes = unsafe stream.pointee.head.bytes.count >> 10
+        guard streamRoom.take(kilobytes, held: granted + largeHeads) else { return false }
+        unsafe stream.pointee.headKilobytes = kilobytes
+        largeHeads += kilobytes
+        return true
+    }
+
+    private func forgetHead(_ stream: UnsafeMutablePointer<ServerStream>) {
+        let kilobytes = unsafe stream.pointee.headKilobytes
+        unsafe stream.pointee.head = FieldList()
+        unsafe stream.pointee.headKilobytes = 0
+        largeHeads -= kilobytes
+        streamRoom.give(kilobytes)
+    }
+
+    /// Releases the memory that many streams needed. Called when none is open.
+    package func shrink() {
+        guard openStreams == 0, granted > 64 else { return }
+        unsafe streams.removeAll()
+        streamRoom.give(granted)
+        granted = 0
+    }
+
+    package func resetStream(_ slot: Int, _ errorCode: UInt32) {
+        control.appendFrame(
+            FrameHeader.Kind.reset, stream: unsafe streams.pointer(slot).pointee.streamID, word: errorCode)
+        close(slot, errorCode)
+    }
+
+    // MARK: The connection
+
+    package func ping() { control.appendFrame(FrameHeader.Kind.ping, word: 0, 0) }
+
+    /// Announces the end of the connection, but still accepts streams that are on their way.
+    package func startDrain() { appendGoAway(.max, HTTP2ErrorCode.noError, "") }
+
+    /// Sends the final GOAWAY. Streams up to the highest one accepted may finish.
+    package func goAway(_ errorCode: UInt32, _ text: String = "") {
+        sentGoAway = true
+        appendGoAway(highestStreamID, errorCode, text)
+    }
+
+    private func appendGoAway(_ last: Int32, _ errorCode: UInt32, _ text: String) {
+        control.append(addingCapacity: FrameHeader.size) { output in
+            output.appendFrame(FrameHeader.Kind.goAway, flags: 0, stream: 0, length: 8 + text.utf8.count)
+        }
+        control.appendWord(UInt32(bitPattern: last))
+        control.appendWord(errorCode)
+        control.append(contentsOf: text.utf8)
+    }
+
+    /// The connection cannot go on: sends the reason, and nothing after it.
+    func fail(_ errorCode: UInt32, _ text: String) {
+        guard !isFinished else { return }
+        isFinished = true
+        goAway(errorCode, text)
+    }
+
+    package var wantsToSend: Bool {
+        if !control.isEmpty { return true }
+        return !isFinished && (!forTurn.isEmpty || (sendWindow > 0 && !forConnection.isEmpty))
+    }
+
+    /// Whether there is nothing left to read or to send.
+    package var isOver: Bool {
+        (isFinished || openStreams == 0 && (sentGoAway || receivedGoAway)) && !wantsToSend
+    }
+}

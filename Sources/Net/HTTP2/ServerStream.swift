@@ -1,0 +1,145 @@
+// The state of one HTTP/2 stream at the server. Streams are plain structs in slabs. Once a slot's buffers have grown, a unary
+// request needs no dictionary, no reference counting and no allocation.
+
+import Primitives
+
+/// Only the session's thread touches the fields, through `ServerSession.withStream`.
+@usableFromInline
+package struct ServerStream {
+    package internal(set) var streamID: Int32 = 0
+    /// Unique within the session. It distinguishes the stream from earlier ones in the same slot.
+    package internal(set) var serial: UInt64 = 0
+    package internal(set) var isOpen = false
+    /// The peer has sent everything.
+    package internal(set) var remoteEnded = false
+
+    // The head of the request: all fields in the order of arrival, including pseudo-headers.
+    package internal(set) var head = FieldList()
+    /// Other modules read its fields, as `stream.places.isPost`: asked through a getter of this struct, the compiler would copy the
+    /// whole stream first, for each call several times.
+    package internal(set) var places = RequestPlaces()
+    /// The counted size of a large head.
+    var headKilobytes = 0
+    /// The head was valid, and the owner has been told of the request.
+    var isStarted = false
+    var bodyBytes = 0
+
+    // How much the peer and we may still send. Bytes that the owner has processed are credited to the peer, many at a time in one
+    // frame.
+    var received: Int32 = 0
+    var consumed: Int32 = 0
+    /// Additional window for the large message that is arriving (`ServerSession.welcome`).
+    var credit: Int32 = 0
+    /// While a large message arrives, processed bytes are not returned to the window.
+    package internal(set) var keepsWindow = false
+    /// Negative when the peer has made its windows smaller in the meantime.
+    var sendWindow = 0
+
+    // The queue in which the stream waits for its turn, and its neighbours there.
+    var waits = Waiting.nowhere
+    var previous: Int32 = -1
+    var next: Int32 = -1
+
+    enum Waiting { case nowhere, forTurn, forConnection }
+
+    /// For the owner's use: the handler, its progress, and its deadline.
+    package var route: Int32 = -1
+    package var tag: UInt64 = 0
+    package var deadline: UInt64 = 0
+    package var object: AnyObject?
+
+    /// The room that was reserved for a large message.
+    package var roomTaken = 0
+    /// The bytes of a message that has not arrived completely, and since when it has been incomplete.
+    package var inbound: [UInt8] = []
+    package var arrivingSince: UInt64 = 0
+
+    // The body of the response, of which everything from `outboundStart` on is still waiting.
+    package var outbound: [UInt8] = []
+    var outboundStart = 0
+    /// How many queued bytes the session has counted for this stream.
+    var counted = 0
+    package internal(set) var headSent = false
+    /// The head of the answer, until it is sent.
+    var pendingHead = PendingHead.none
+    var headBlock: [UInt8] = []
+
+    enum PendingHead {
+        case none
+        /// The head of a successful gRPC answer.
+        case grpc
+        /// The head is in `headBlock`.
+        case block
+        /// The same, and it is the whole answer.
+        case onlyBlock
+    }
+
+    /// What follows the body and ends the stream.
+    package var trailers: Trailers?
+    /// The owner has stopped because of a long queue, and wants to know when it is short.
+    package var wantsRoom = false
+
+    package enum Trailers {
+        /// grpc-status 0.
+        case ok
+        case status(code: UInt32, message: String)
+        /// There are no trailers. The body ends the stream, as in plain HTTP.
+        case none
+    }
+
+    /// The number of body bytes that have not been sent yet.
+    package var queuedBytes: Int { outbound.count - outboundStart }
+
+    package var method: ArraySlice<UInt8> { slice(places.method) }
+    package var path: ArraySlice<UInt8> { slice(places.path) }
+    package var authority: ArraySlice<UInt8> { slice(places.authority) }
+    package var contentType: ArraySlice<UInt8> { slice(places.contentType) }
+    package var timeout: ArraySlice<UInt8> { slice(places.timeout) }
+    package var encoding: ArraySlice<UInt8> { slice(places.encoding) }
+
+    private func slice(_ range: Range<Int32>) -> ArraySlice<UInt8> {
+        head.bytes[Int(range.lowerBound)..<Int(range.upperBound)]
+    }
+
+    /// The value of a request header, by its lower-case name.
+    package func field(_ name: StaticString) -> [UInt8]? { head[name] }
+
+    /// All fields except the pseudo-headers.
+    package func forEachField(_ body: (_ name: ArraySlice<UInt8>, _ value: ArraySlice<UInt8>) -> Void) {
+        head.forEach { name, value in
+            if name.first != 0x3a { body(name, value) }
+        }
+    }
+
+    /// Whether the length of the body is the announced one, or can still become so.
+    func fitsAnnounced(ended: Bool) -> Bool {
+        places.announcedBytes < 0 || (ended ? bodyBytes == places.announcedBytes : bodyBytes <= places.announcedBytes)
+    }
+
+    /// Prepares the slot for another stream. Only small buffers are kept.
+    mutating func reset() {
+        isOpen = false
+        remoteEnded = false
+        isStarted = false
+        bodyBytes = 0
+        received = 0
+        consumed = 0
+        credit = 0
+        keepsWindow = false
+        roomTaken = 0
+        route = -1
+        tag = 0
+        deadline = 0
+        arrivingSince = 0
+        if object != nil { object = nil }
+        if !inbound.isEmpty { inbound.removeAll(keepingCapacity: inbound.capacity <= 4096) }
+        if !outbound.isEmpty { outbound.removeAll(keepingCapacity: outbound.capacity <= 4096) }
+        outboundStart = 0
+        counted = 0
+        headSent = false
+        pendingHead = .none
+        if !headBlock.isEmpty { headBlock.removeAll(keepingCapacity: headBlock.capacity <= 4096) }
+        if trailers != nil { trailers = nil }
+        wantsRoom = false
+    }
+}

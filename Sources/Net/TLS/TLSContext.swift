@@ -1,0 +1,156 @@
+// Creates TLS sessions. Before each one it checks whether the files have changed (by size, times or identity), and if so reads them
+// all again together. If they do not fit together, for example in the middle of a renewal, it keeps the old ones, reports it, and
+// tries again when the files change next. Existing sessions keep their certificates.
+
+import CLinux
+import Crypto
+import Glibc
+import Linux
+import Primitives
+
+package final class TLSContext: Sendable {
+    /// The sizes and times of the files, in their order.
+    private struct Stamp: Equatable, Sendable {
+        var parts: [Int64] = []
+    }
+
+    private struct State: Sendable {
+        var material: TLSMaterial
+        var stamp: Stamp
+        /// The state of files that could not be used. They are not read again until they change.
+        var rejected: Stamp?
+        /// Why the last reload failed; nil after a successful one.
+        var failure: TLSError?
+        var reloads = 0
+        /// When the files were last checked for open connections, in monotonic nanoseconds.
+        var lookedAt: UInt64 = 0
+    }
+
+    package let configuration: TLSConfiguration
+    private let files: [String]
+    private let state: Mutex<State>
+    private let report: @Sendable (TLSContextEvent) -> Void
+
+    /// Reads the files, and names the file in every error. `report` is called after reloads, on the thread that creates a session.
+    package init(
+        _ configuration: TLSConfiguration, report: @escaping @Sendable (TLSContextEvent) -> Void = { _ in }
+    ) throws(TLSError) {
+        self.configuration = configuration
+        self.report = report
+        files =
+            ([configuration.certificateFile, configuration.keyFile, configuration.revocationFile]
+            + configuration.trustedCAFiles).filter { !$0.isEmpty }
+        let stamp = Self.stamp(files)
+        let material = try TLSMaterial(configuration)
+        state = Mutex(State(material: material, stamp: stamp))
+    }
+
+    /// Creates a session for an accepted connection.
+    package func makeServerSession() -> TLSSession {
+        invariant(configuration.role == .server, "a server's context")
+        // A client that is not asked for a certificate has none that could be revoked.
+        return TLSSession(current(), host: nil, ticket: nil, context: configuration.verification == .required ? self : nil)
+    }
+
+    /// Creates a session for a connection to `host`, a name or an address for which the server's certificate must be valid.
+    package func makeClientSession(host: String, ticket: TLSTicket? = nil) -> TLSSession {
+        invariant(configuration.role == .client, "a client's context")
+        return TLSSession(current(), host: configuration.serverName.isEmpty ? host : configuration.serverName, ticket: ticket)
+    }
+
+    /// The certificate that peers see, for metrics and warnings about its end.
+    package var certificate: Certificate? { state.withLock { $0.material.certificate } }
+
+    /// How often new files were loaded.
+    package var reloads: Int { state.withLock { $0.reloads } }
+
+    /// Why the files on disk are not in use; nil when they are.
+    package var reloadFailure: TLSError? { state.withLock { $0.failure } }
+
+    /// Whether the revocation list contained anything at the last look.
+    var hasRevocations: Bool {
+        lookAgain()
+        return state.withLock { $0.material.revocation?.isEmpty == false }
+    }
+
+    /// Whether an authority has been removed from the files since `material` was read.
+    func hasDistrusted(since material: TLSMaterial) -> Bool {
+        lookAgain()
+        return state.withLock { $0.material.distrusts != material.distrusts }
+    }
+
+    /// `chain`: the chain that was verified when the connection began.
+    func trusts(_ chain: [Certificate]) -> Bool {
+        let trusted = state.withLock { $0.material.authorities }
+        // Without a bundle the system's authorities count, which only a new handshake can check.
+        return trusted.isEmpty || chain.contains { trusted.contains($0.fingerprint) }
+    }
+
+    func revokes(_ leaf: Certificate) -> Bool { state.withLock { $0.material.revocation }?.contains(leaf.serial) == true }
+
+    /// Every connection asks once a second, so the files are checked once for all of them.
+    private func lookAgain() {
+        let now = Clock.monotonic()
+        let isDue = state.withLock { state in
+            guard now > state.lookedAt + 900_000_000 else { return false }
+            state.lookedAt = now
+            return true
+        }
+        if isDue { _ = current() }
+    }
+
+    private func current() -> TLSMaterial {
+        let (material, event) = state.withLock { state in (state.material, refresh(&state)) }
+        guard let event else { return material }
+        report(event)
+        return state.withLock { $0.material }
+    }
+
+    private func refresh(_ state: inout State) -> TLSContextEvent? {
+        let stamp = Self.stamp(files)
+        guard stamp != state.stamp, stamp != state.rejected else { return nil }
+        do throws(TLSError) {
+            let material = try TLSMaterial(configuration, after: state.material)
+            // Files that changed while they were being read may not match. They are read again at the next look.
+            state.stamp = Self.stamp(files) == stamp ? stamp : Stamp()
+            state.material = material
+            state.rejected = nil
+            state.failure = nil
+            state.reloads += 1
+            return .reloaded
+        } catch {
+            state.rejected = stamp
+            state.failure = error
+            return .rejected(error)
+        }
+    }
+
+    private static func stamp(_ files: [String]) -> Stamp {
+        var stamp = Stamp()
+        for file in files {
+            var status = stat()
+            guard unsafe stat(file, &status) == 0 else {
+                stamp.parts += [-1]
+                continue
+            }
+            stamp.parts += [
+                Int64(bitPattern: UInt64(status.st_ino)), Int64(status.st_size), Int64(status.st_mtim.tv_sec),
+                Int64(status.st_mtim.tv_nsec), Int64(status.st_ctim.tv_sec), Int64(status.st_ctim.tv_nsec),
+            ]
+        }
+        return stamp
+    }
+}
+
+package enum TLSContextEvent: Sendable, CustomStringConvertible {
+    case reloaded
+    /// The files have changed but cannot be used, so the old ones stay in use.
+    case rejected(TLSError)
+
+    package var description: String {
+        switch self {
+        case .reloaded: "certificates were read again"
+        case .rejected(let error): "new certificate files are not used, and the old ones stay in use: \(error)"
+        }
+    }
+}

@@ -1,0 +1,133 @@
+// A request that is being answered: a small value that may outlive the request. Answering a request that is gone does nothing.
+
+import GRPC
+import HTTP2
+import Primitives
+
+package struct Call: Sendable, Hashable {
+    package var connection: Int32
+    package var slot: Int32
+    package var serial: UInt64
+}
+
+extension Call {
+    /// Stands for a whole connection. No call has this serial number.
+    init(of connection: Int32) { self.init(connection: connection, slot: 0, serial: .max) }
+}
+
+/// Is told when a call ends before it was answered: the client cancelled it, its deadline passed, or the connection broke.
+package protocol CallObserver: AnyObject {
+    func cancelled(_ call: Call)
+}
+
+/// The service's side of one streaming call. It is created when the call starts and released when the call is over.
+package protocol StreamHandler: AnyObject {
+    /// Called for each message of the client, which is borrowed.
+    func message(_ message: RawSpan)
+    /// Called when the client has sent its last message.
+    func halfClosed()
+    /// Called when the call ends without `finish`, because it was cancelled, missed its deadline or lost its connection. Nothing
+    /// can be sent any more.
+    func cancelled()
+    /// Called when the queue is down to 32 KiB again, after `send` had filled it beyond `GRPCServer.Limits.highWater`.
+    func writable()
+}
+
+/// Takes the body of an HTTP/1.1 request in pieces. It is released when the body is complete or the call has been answered.
+package protocol HTTPBodyReceiver: AnyObject {
+    /// Borrowed.
+    func received(_ bytes: RawSpan)
+    /// Called when the body is complete. Only now can the connection take another request.
+    func ended()
+    /// The connection broke, or the data is not a valid body. Nothing follows, and nobody can be answered.
+    func failed()
+}
+
+/// Who is at the other end of a connection.
+package struct PeerIdentity: Sendable, Equatable {
+    package var address: String
+    /// The name in the verified client certificate; nil without one.
+    package var commonName: String?
+    /// The issuer of that certificate.
+    package var issuer: String?
+    /// The certificate belongs to a host of the cluster.
+    package var isHost = false
+    package var isTLS: Bool
+
+    /// The address without the port.
+    package var host: String { Self.host(of: address) }
+
+    /// Removes the port from `10.0.0.5:41234` or `[::1]:41234`. The path of a socket file stays as it is.
+    package static func host(of address: String) -> String {
+        guard !address.hasPrefix("/"), let colon = address.lastIndex(of: ":") else { return address }
+        return address[..<colon].filter { $0 != "[" && $0 != "]" }
+    }
+
+    package init(address: String = "", commonName: String? = nil, issuer: String? = nil, isTLS: Bool = false) {
+        self.address = address
+        self.commonName = commonName
+        self.issuer = issuer
+        self.isTLS = isTLS
+    }
+}
+
+/// What a handler can ask about its call while it receives it.
+package struct CallContext {
+    package let call: Call
+    /// Monotonic nanoseconds; zero when there is none.
+    package let deadline: UInt64
+    let source: Source
+
+    enum Source {
+        case near(ServerConnection)
+        case distant(DistantConnection)
+    }
+
+    package var peer: PeerIdentity {
+        switch source {
+        case .near(let connection): connection.peer
+        case .distant(let connection): connection.peer
+        }
+    }
+
+    /// A verified client certificate says who it is. (Asked for each call: `peer` would copy all that is known.)
+    package var hasPeerName: Bool {
+        switch source {
+        case .near(let connection): connection.peer.commonName != nil
+        case .distant(let connection): connection.peer.commonName != nil
+        }
+    }
+
+    /// Nil when the request has only the headers that every call has.
+    @inline(__always)
+    func withMetadata<Result>(_ body: (FieldList) -> Result?) -> Result? {
+        switch source {
+        case .near(let connection): connection.session?.withStream(Int(call.slot)) { $0.places.hasMetadata ? body($0.head) : nil }
+        case .distant(let connection): connection.head.isEmpty ? nil : body(connection.head)
+        }
+    }
+
+    /// The first value of a request header.
+    package func metadata(_ name: StaticString) -> [UInt8]? { withMetadata { $0[name] } }
+
+    /// The same without extracting the value.
+    package func hasMetadata(_ name: StaticString, _ value: [UInt8]) -> Bool { withMetadata { $0.has(name, value) } ?? false }
+
+    package func metadataText(_ name: StaticString) -> String? {
+        metadata(name).map { String(decoding: $0, as: UTF8.self) }
+    }
+
+    /// True when the request has only the headers that every call has, so that no lookup is needed.
+    package var hasNoMetadata: Bool { withMetadata { _ in false } ?? true }
+
+    /// All fields except the pseudo-headers; none when `hasNoMetadata`.
+    package var allMetadata: [(name: String, value: [UInt8])] {
+        var all: [(name: String, value: [UInt8])] = []
+        _ = withMetadata { head in
+            head.forEach { name, value in
+                if name.first != 0x3a { all.append((String(decoding: name, as: UTF8.self), Array(value))) }
+            }
+        }
+        return all
+    }
+}

@@ -1,0 +1,90 @@
+// Shared by the outgoing connections of one loop: buffers, the list of connections that have something to send, and their flush at
+// the end of a turn. The loop's thread owns it.
+//
+//     let connection = try dialler.dial(address, settings, owner)      connecting; the owner hears how it goes
+//     owner.connectionReady(connection)
+//     connection.start(head, receiver)                                 any number of calls
+//     owner.connectionClosed(connection, reason)                       once, last
+
+import GRPC
+import Linux
+import Primitives
+import TLS
+
+package protocol GRPCClientConnectionOwner: AnyObject {
+    /// Called when the server has answered in HTTP/2, so that calls can start.
+    func connectionReady(_ connection: GRPCClientConnection)
+    /// The server accepts no new calls here; those under way continue. `tooManyPings`: it received keep-alives too often.
+    func connectionDraining(_ connection: GRPCClientConnection, tooManyPings: Bool)
+    /// The connection could not be made, or was lost. Its calls have already been told.
+    func connectionClosed(_ connection: GRPCClientConnection, reason: GRPCStatus)
+}
+
+package final class GRPCDialler {
+    package struct Settings {
+        /// The `:authority` of calls.
+        package var authority = ""
+        package var userAgent = "covey"
+        /// How long it may take from the first packet to the server's first HTTP/2 frame; zero for no limit.
+        package var connectTimeout: UInt64 = 5_000_000_000
+        /// The server is pinged when calls are open and nothing was received for this long; 0 for never.
+        package var keepaliveTime: UInt64 = 10_000_000_000
+        package var keepaliveTimeout: UInt64 = 6_000_000_000
+        /// Ping the server even when no calls are open.
+        package var keepaliveWithoutCalls = false
+        package var sendBytesMax = Int(Int32.max)
+        package var receiveBytesMax = Int(Int32.max)
+
+        package init() {}
+    }
+
+    package let loop: EventLoop
+    private var dirty: [GRPCClientConnection] = []
+    /// All open connections, including those that are closing and that their owners have released.
+    private var connections: [ObjectIdentifier: GRPCClientConnection] = [:]
+
+    /// Shared by all connections of the loop, because only one of them reads or writes at a time.
+    var input = [UInt8](repeating: 0, count: 65536)
+    var output: [UInt8] = []
+
+    package init(loop: EventLoop) {
+        self.loop = loop
+        output.reserveCapacity(256 * 1024)
+        loop.atEndOfTurn { [weak self] in self?.flush() }
+    }
+
+    /// Starts to connect. Only errors of this machine are thrown; those of the server arrive as `connectionClosed`.
+    package func dial(
+        _ address: SocketAddress, _ settings: Settings, tls: TLSSession?, _ owner: any GRPCClientConnectionOwner
+    ) throws(SystemError) -> GRPCClientConnection {
+        let connection = try GRPCClientConnection(
+            dialler: self, address: address, settings: settings, tls: tls, owner: owner)
+        connections[ObjectIdentifier(connection)] = connection
+        return connection
+    }
+
+    /// Ends every connection at the end of this turn.
+    package func closeAll(_ reason: GRPCStatus) {
+        for connection in connections.values { connection.close(reason) }
+    }
+
+    func removed(_ connection: GRPCClientConnection) { connections[ObjectIdentifier(connection)] = nil }
+
+    func markDirty(_ connection: GRPCClientConnection) {
+        guard !connection.isDirty else { return }
+        connection.isDirty = true
+        dirty.append(connection)
+    }
+
+    private func flush() {
+        // While this runs, more may become pending, because calls end and others start in their place.
+        while !dirty.isEmpty {
+            let now = dirty
+            dirty.removeAll(keepingCapacity: true)
+            for connection in now {
+                connection.isDirty = false
+                connection.flush()
+            }
+        }
+    }
+}

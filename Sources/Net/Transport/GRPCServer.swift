@@ -1,0 +1,536 @@
+// One loop's server: its connections, and the functions with which handlers answer calls. The loop's thread owns it.
+//
+// A unary call over cleartext allocates nothing once the buffers have grown. The request is borrowed from the loop's receive
+// buffer. The answer is encoded once into the stream's buffer and copied once into the loop's output buffer. All answers of one
+// turn to one connection leave in one write.
+
+import GRPC
+import Glibc
+import HTTP1
+import HTTP2
+import Linux
+import Primitives
+
+package final class GRPCServer {
+    package struct Limits: Sendable {
+        package var messageBytesMax = 2_097_152
+        package var maxConcurrentStreams: UInt32 = .max
+        package var connectionsMax = 100_000
+        /// Each connection is looked after once a second, and this many of them in one turn.
+        package var tickedMax = 500
+        /// The shortest time between two pings of a client. More frequent ones end the connection with too_many_pings.
+        package var pingIntervalMin: UInt64 = 5_000_000_000
+        package var keepaliveInterval: UInt64 = 7_200_000_000_000
+        package var keepaliveTimeout: UInt64 = 20_000_000_000
+        /// The time allowed for the first bytes, for a TLS handshake, and for the head of a request.
+        package var headTimeout: UInt64 = 30_000_000_000
+        /// If the peer does not read its answers and this many bytes are waiting, the server stops reading its requests.
+        package var backlogMax = 1 << 20
+        package var bodyBytesMax = 8 << 20
+        /// How many bytes of incomplete messages and bodies all connections of the loop may hold together.
+        package var unfinishedBytesMax = 256 << 20
+        /// The limit for one connection, unless a single message may be longer.
+        package var unfinishedShareMax = 48 << 20
+        /// Large messages of one connection arrive one after the other: this many bytes at a time, or a single message.
+        package var largeMessagesMax = 24 << 20
+        /// The limit for answers that clients have not taken, over all connections of the loop.
+        package var unsentBytesMax = 512 << 20
+        /// How long a message or body may take to arrive after it has begun, plus a second for each 16 KiB.
+        package var arrivalTimeout: UInt64 = 60_000_000_000
+        /// The metadata that handlers of gRPC calls read, in lower case; nil for all. Other metadata in a large head is dropped.
+        package var metadataRead: [String]?
+        /// When a stream has more than this queued, it is told as soon as the queue is short again (`StreamHandler.writable`).
+        package var highWater = 64 * 1024
+        /// How long after its deadline an answer that is on its way may go on. Clients cancel such calls themselves.
+        package var lateAnswerTimeout: UInt64 = 1_000_000_000
+        /// How long an idle HTTP/1.1 connection is kept; zero for ever.
+        package var idleTimeout: UInt64 = 0
+        /// A peer that reads none of its waiting bytes for this long is disconnected; zero for never.
+        package var writeTimeout: UInt64 = 0
+
+        package init() {}
+    }
+
+    package let loop: EventLoop
+    package let router: GRPCRouter
+    package let limits: Limits
+    /// The numbers of calls by method, for metrics. Counting costs two increments for each call.
+    package struct CallCounts: Sendable {
+        package var started: UInt64 = 0
+        package var succeeded: UInt64 = 0
+        /// Counts only the messages of streams, because a unary call has exactly one each way.
+        package var streamReceived: UInt64 = 0
+        package var streamSent: UInt64 = 0
+    }
+    var callCounts: [CallCounts] = []
+    var receivedBytes: UInt64 = 0
+    var sentBytes: UInt64 = 0
+
+    package struct Totals: Sendable {
+        /// By method.
+        package var calls: [CallCounts] = []
+        /// The bytes of gRPC messages, without their framing.
+        package var receivedBytes: UInt64 = 0
+        package var sentBytes: UInt64 = 0
+    }
+
+    /// When each open call began. Only kept while somebody wants to know how long calls take.
+    var starts: [UInt64: UInt64] = [:]
+    /// Called with the method and the nanoseconds of each call when it ends.
+    package var observeDuration: ((_ method: Int32, _ nanoseconds: UInt64) -> Void)?
+    /// Called when a TLS handshake fails, with the client's address, the server name it asked for, and the reason.
+    package var observeRejection: ((_ address: String, _ serverName: String, _ reason: String) -> Void)?
+    /// Called when the requests of one connection have taken more than their share of a turn, with the method of the last one.
+    package var observeShareTaken: ((PeerIdentity, _ method: String, _ nanoseconds: UInt64) -> Void)?
+    /// Called with the headers of each request over HTTP/2.
+    package var observeHead: ((FieldList) -> Void)?
+    /// Is told when a client with a certificate connects, and when its connection ends.
+    package weak var certificateObserver: (any CertificateObserver)?
+    /// Called when a call ends with an error, with its method and code.
+    package var observeFailure: ((_ method: Int32, _ code: GRPCCode) -> Void)?
+
+    var connections: [ServerConnection?] = []
+    private var freeConnections: [Int32] = []
+    private var dirty: [ServerConnection] = []
+    /// The last turn that has ended.
+    private var flushedTurn: UInt64 = .max
+    private var earliestDeadline: UInt64 = .max
+    private var deadlineTimer: TimerID?
+    private var drained: (() -> Void)?
+    private var drainTimers: [TimerID] = []
+    private var ticker: TimerID?
+    var unfinishedBytes = 0
+    var unsentBytes = 0
+    var seenLoads = SeenLoads()
+    private var connectionsSeen: UInt64 = 0
+    private var dateSecond = -1
+    private var dateText = ""
+    package private(set) var isDraining = false
+    package private(set) var connectionCount = 0
+
+    private let tether = Tether<GRPCServer>()
+
+    deinit { tether.cut() }
+
+    /// The loops to which this server gives connections.
+    private(set) var loops: FurtherLoops?
+    /// Called for each of them before its thread begins.
+    package var makeLoopService: ((FurtherLoop) -> any LoopService)?
+    /// Set when this is the server of such a loop.
+    var relay: FurtherLoop?
+    let input = InputBuffer()
+    /// Shared by all connections of the loop, because only one of them writes at a time.
+    var output: [UInt8] = []
+    let spares = SpareBuffers()
+    let streamRoom = StreamRoom()
+    private(set) lazy var shares = TurnShares(loop) { [tether] index in
+        tether.owner?.connections[Int(index)]?.goOn() ?? tether.owner?.distant(index)?.goOn() ?? false
+    }
+
+    package init(loop: EventLoop, router: GRPCRouter, limits: Limits = Limits()) {
+        self.loop = loop
+        self.router = router
+        self.limits = limits
+        output.reserveCapacity(256 * 1024)
+        tether.tie(to: self)
+        loop.atEndOfTurn { [tether] in tether.owner?.endTurn() }
+        scheduleTick()
+    }
+
+    @inline(__always)
+    func countStart(_ method: Int32) {
+        if Int(method) >= callCounts.count { growCounts(Int(method)) }
+        callCounts[Int(method)].started &+= 1
+    }
+
+    /// Counts a call that has started.
+    @inline(__always)
+    func countSuccess(_ method: Int32) { callCounts[Int(method)].succeeded &+= 1 }
+
+    @inline(__always)
+    func noteStart(_ serial: @autoclosure () -> UInt64) {
+        if observeDuration != nil { starts[serial()] = Clock.monotonic() }
+    }
+
+    @inline(__always)
+    func noteEnd(_ method: Int32, _ serial: UInt64) {
+        guard let observeDuration, let start = starts.removeValue(forKey: serial) else { return }
+        observeDuration(method, Clock.monotonic() - start)
+    }
+
+    var ownTotals: Totals { Totals(calls: callCounts, receivedBytes: receivedBytes, sentBytes: sentBytes) }
+
+    /// What was counted on all loops.
+    package func totals() -> Totals {
+        growCounts(0)
+        var sum = ownTotals
+        for part in loops?.doors.map({ $0.totals() }) ?? [] {
+            sum.receivedBytes += part.receivedBytes
+            sum.sentBytes += part.sentBytes
+            for (method, counts) in part.calls.enumerated() {
+                sum.calls[method].started += counts.started
+                sum.calls[method].succeeded += counts.succeeded
+                sum.calls[method].streamReceived += counts.streamReceived
+                sum.calls[method].streamSent += counts.streamSent
+            }
+        }
+        return sum
+    }
+
+    // MARK: Calls that come another way
+
+    /// Counts a call that did not arrive over gRPC but is served like one. Nil when there is no such method.
+    package func countLocalStart(_ method: String, serial: UInt64) -> Int32? {
+        guard let route = router.find(Array(method.utf8).rawSpan) else { return nil }
+        countStart(route)
+        noteStart(serial)
+        return route
+    }
+
+    package func countLocalMessage(_ method: Int32, isStream: Bool, received bytes: Int) {
+        receivedBytes &+= UInt64(bytes)
+        if isStream { callCounts[Int(method)].streamReceived &+= 1 }
+    }
+
+    package func countLocalMessage(_ method: Int32, isStream: Bool, sent bytes: Int) {
+        sentBytes &+= UInt64(bytes)
+        if isStream { callCounts[Int(method)].streamSent &+= 1 }
+    }
+
+    package func countLocalEnd(_ method: Int32, serial: UInt64, _ code: GRPCCode) {
+        if code == .ok { countSuccess(method) } else { observeFailure?(method, code) }
+        noteEnd(method, serial)
+    }
+
+    func growCounts(_ method: Int) {
+        callCounts.append(contentsOf: repeatElement(CallCounts(), count: max(method + 1, router.handlers.count) - callCounts.count))
+    }
+
+    // MARK: Connections
+
+    /// Adds loops for HTTP/2 connections. Must be called before the first one. `takeNew`: they get every new connection, and
+    /// not only the busiest ones when this loop has too much to do.
+    package func addLoops(_ count: Int, takeNew: Bool) throws(SystemError) {
+        invariant(loops == nil && connectionsSeen == 0, "loops are added before the first connection")
+        if count > 0 { loops = try FurtherLoops(count, for: self, takesAll: takeNew) }
+    }
+
+    /// Gives the connections with most traffic to further loops, as a busy server does. Returns how many.
+    package func relieve() -> Int { loops?.relieve() ?? 0 }
+
+    /// How many connections are on further loops.
+    package var furtherConnections: Int { loops?.doors.reduce(0) { $0 + $1.connectionCount } ?? 0 }
+
+    /// Decides after the TLS handshake whether a peer is admitted, immediately or later. Until then its requests are not read.
+    package typealias Admission = (_ peer: PeerIdentity, _ decide: @escaping (Bool) -> Void) -> Void
+
+    /// Takes over an accepted socket. `takesCleartext`: the first byte decides whether the connection uses TLS.
+    package func add(
+        _ descriptor: Int32, tls: (any TransportSecurity)? = nil, takesCleartext: Bool = false, grpcOnly: Bool = false,
+        httpOnly: Bool = false, admission: Admission? = nil
+    ) {
+        guard connectionCount < limits.connectionsMax || makeRoom() else {
+            close(descriptor)
+            return
+        }
+        let index: Int32
+        if let reused = freeConnections.popLast() {
+            index = reused
+        } else {
+            index = Int32(connections.count)
+            connections.append(nil)
+        }
+        let accepted = AcceptedSocket(descriptor: descriptor, tls: tls, takesCleartext: takesCleartext)
+        let connection = ServerConnection(server: self, index: index, accepted)
+        connection.allowsGRPC = !httpOnly
+        connection.allowsHTTP = !grpcOnly
+        connection.admission = admission
+        do {
+            try connection.start()
+        } catch {
+            close(descriptor)
+            freeConnections.append(index)
+            return
+        }
+        insert(connection)
+    }
+
+    func insert(_ connection: ServerConnection) {
+        let index = Int(connection.index)
+        if index >= connections.count { connections += repeatElement(nil, count: index + 1 - connections.count) }
+        connections[index] = connection
+        connectionCount += 1
+    }
+
+    func removed(_ index: Int32) {
+        connections[Int(index)] = nil
+        if distant(index) != nil { loops?.connections[Int(index)] = nil }
+        // The first server gives the numbers.
+        if let relay { relay.closed(index) } else { freeConnections.append(index) }
+        connectionCount -= 1
+        if isDraining && connectionCount == 0 { finishDrain() }
+    }
+
+    /// Reserves the serial numbers for one connection.
+    func nextSerials() -> UInt64 {
+        connectionsSeen += 1
+        return connectionsSeen << 32
+    }
+
+    func markDirty(_ connection: ServerConnection) {
+        guard !connection.isDirty else { return }
+        connection.isDirty = true
+        dirty.append(connection)
+        if dirty.count == 1 { needsEndOfTurn() }
+    }
+
+    /// Another hook may have run after ours at the end of the turn. Its output must not wait for the next event.
+    func needsEndOfTurn() { if flushedTurn == loop.turns { loop.turnAgain() } }
+
+    private func endTurn() {
+        if let relay { relay.endTurn() } else { flush() }
+        loops?.endTurn()
+        flushedTurn = loop.turns
+    }
+
+    /// Writes queued data. This also happens at the end of each turn.
+    package func flush() {
+        // While this runs, more may become pending, because handlers may write again.
+        while !dirty.isEmpty {
+            let now = dirty
+            dirty.removeAll(keepingCapacity: true)
+            for connection in now {
+                connection.isDirty = false
+                connection.flush()
+                if let loops, loops.takesAll, connection.session != nil { loops.leaving.append(connection.index) }
+            }
+        }
+        loops?.send()
+    }
+
+    /// Writes what is queued on the connection of a call.
+    package func flush(_ call: Call) {
+        current(call)?.flush()
+        loops?.send()
+    }
+
+    // MARK: Answering
+
+    @inline(__always)
+    func current(_ call: Call) -> ServerConnection? {
+        guard let connection = connections[Int(call.connection)], connection.isCurrent(call) else { return nil }
+        return connection
+    }
+
+    package func isOpen(_ call: Call) -> Bool { carrier(call) != nil }
+
+    /// Where the call comes from; nil when it is over.
+    package func address(of call: Call) -> String? { peer(of: call)?.address }
+    package func peer(of call: Call) -> PeerIdentity? { carrier(call)?.peer }
+    /// How many bytes went over the call's connection since this was last asked.
+    package func takeTransferred(of call: Call) -> UInt64 { carrier(call)?.takeTransferred() ?? 0 }
+    package func peer(ofConnection number: Int32) -> PeerIdentity? {
+        connections.indices.contains(Int(number)) ? carrier(number)?.peer : nil
+    }
+
+    /// Answers a unary call: `encode` appends the message.
+    package func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
+        if let connection = current(call) { connection.reply(call, encode) } else { distant(call)?.reply(call, encode) }
+    }
+
+    /// The same for answers that may fail halfway: nothing of them is sent then, and the call ends with the error. `isLarge`: the
+    /// message is likely to be many kilobytes. `encode` returns false when it wrote only the beginning of the message, which then
+    /// waits until `announceRest` gives the length.
+    package func replyOrFail(
+        _ call: Call, isLarge: Bool = false, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool
+    ) {
+        guard let connection = current(call) else { return distant(call)?.replyOrFail(call, encode) ?? () }
+        if isLarge { connection.session?.expectLargeAnswer(Int(call.slot)) }
+        connection.replyOrFail(call, encode)
+    }
+
+    package func reply(_ call: Call, _ message: [UInt8]) { reply(call) { $0.append(contentsOf: message) } }
+
+    /// Ends a call with an error, or a stream with any status.
+    package func finish(_ call: Call, _ status: GRPCStatus) {
+        carrier(call)?.finish(call, status)
+    }
+
+    /// Sends one message of a stream and returns the number of queued bytes; nil when the call is gone.
+    @discardableResult
+    package func send(_ call: Call, _ encode: (inout [UInt8]) -> Void) -> Int? {
+        guard let connection = current(call) else {
+            let connection = distant(call)
+            connection?.send(call, encode)
+            return connection?.queuedBytes(call)
+        }
+        return connection.send(call, encode)
+    }
+
+    package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }
+
+    /// Asks for `StreamHandler.writable` when little is queued for the call: at the end of this turn if that is already so.
+    package func notifyWritable(_ call: Call) { carrier(call)?.notifyWritable(call) }
+
+    /// The observer is told if the call ends without an answer.
+    package func observe(_ call: Call, _ observer: any CallObserver) {
+        carrier(call)?.observe(call, observer)
+    }
+
+    /// Closes all connections of the server at once, and ends its timers and further loops.
+    package func closeAll() {
+        for connection in connections { connection?.close() }
+        loops?.stop()
+        if let ticker { loop.cancel(ticker) }
+        if let deadlineTimer { loop.cancel(deadlineTimer) }
+        ticker = nil
+        deadlineTimer = nil
+    }
+
+    /// Accepts no new calls, lets unary ones finish, ends streams with `status`, and calls `done` when the last connection is
+    /// closed. Clients are warned first, and calls that they send until then are still served. What is left after `timeout` is cut
+    /// off.
+    package func drain(
+        status: GRPCStatus = EtcdError.stopped, timeout: UInt64 = 10_000_000_000, _ done: @escaping () -> Void
+    ) {
+        invariant(!isDraining, "a server drains once")
+        isDraining = true
+        drained = done
+        for connection in carriers { connection.announceDrain(status) }
+        // Time for requests under way to arrive. A client that has seen the notice sends nothing new on this connection.
+        drainTimers = [
+            loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.carriers { connection.drain(status) } },
+            loop.schedule(after: timeout) { for connection in self.carriers { connection.close() } },
+        ]
+        if connectionCount == 0 { finishDrain() }
+    }
+
+    private func finishDrain() {
+        for timer in drainTimers { loop.cancel(timer) }
+        drainTimers = []
+        let done = drained
+        drained = nil
+        done?()
+    }
+
+    // MARK: Plain HTTP
+
+    /// The value of the Date header, which is computed once a second.
+    var date: String {
+        let second = Int(Clock.wall() / 1_000_000_000)
+        if second != dateSecond {
+            dateSecond = second
+            dateText = HTTPDate.text(second)
+        }
+        return dateText
+    }
+
+    package func respond(_ call: Call, status: Int, headers: [(name: String, value: String)], body: [UInt8]) {
+        carrier(call)?.respond(call, status: status, headers: headers, body: body)
+    }
+
+    /// Starts an answer of unknown length; `sendPiece` follows, then `endPieces`.
+    package func startPieces(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+        carrier(call)?.startPieces(call, status: status, headers: headers)
+    }
+
+    @discardableResult
+    package func sendPiece(_ call: Call, _ bytes: [UInt8]) -> Int? {
+        carrier(call)?.sendPiece(call, bytes)
+    }
+
+    /// Sends a piece of an HTTP/1.1 answer, built in place. Returns the number of queued bytes; nil when the call is gone.
+    @discardableResult
+    package func sendPiece(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
+        connections[Int(call.connection)]?.sendPiece(call, make)
+    }
+
+    /// Starts an endless answer over HTTP/1.1. The call ends when the client goes, see `observe`.
+    package func startEndless(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
+        connections[Int(call.connection)]?.startEndless(call, status: status, headers: headers)
+    }
+
+    /// Ends HTTP on the connection of an HTTP/1.1 call. Everything that arrives from then on goes to `receiver`, which answers with
+    /// `sendUpgraded`. It is told when the server stops (`ended`) or the connection is gone (`failed`).
+    package func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
+        current(call)?.upgrade(call, headers: headers, receiver)
+    }
+
+    /// Returns the number of queued bytes; nil when the connection is gone.
+    @discardableResult
+    package func sendUpgraded(_ call: Call, _ bytes: [UInt8]) -> Int? { current(call)?.sendUpgraded(call, bytes) }
+
+    /// Closes the connection after its queued data.
+    package func endUpgraded(_ call: Call) { current(call)?.endUpgraded(call) }
+
+    /// Pauses or resumes reading the body of an HTTP/1.1 request. At most 256 KiB more may have been read.
+    package func pauseBody(_ call: Call, _ paused: Bool) { current(call)?.pauseBody(paused) }
+
+    /// Closes the connection of a call at once.
+    package func abort(_ call: Call) { carrier(call)?.close() }
+
+    package func endPieces(_ call: Call) { carrier(call)?.endPieces(call) }
+
+    // MARK: Time
+
+    func noteDeadline(_ deadline: UInt64) {
+        guard deadline < earliestDeadline else { return }
+        earliestDeadline = deadline
+        if let deadlineTimer { loop.cancel(deadlineTimer) }
+        let now = Clock.monotonic()
+        deadlineTimer = loop.schedule(after: deadline > now ? deadline - now : 0) { [weak self] in
+            self?.sweepDeadlines()
+        }
+    }
+
+    /// Deadlines are rarely reached. So they are only checked when the earliest one may have passed.
+    private func sweepDeadlines() {
+        earliestDeadline = .max
+        deadlineTimer = nil
+        let now = Clock.monotonic()
+        var next = UInt64.max
+        for connection in connections { next = min(next, connection?.expireDeadlines(now) ?? .max) }
+        if next != .max { noteDeadline(next) }
+    }
+
+    private func scheduleTick() {
+        ticker = loop.schedule(after: 1_000_000_000) { [self] in
+            loops?.tick()
+            tick(from: 0)
+        }
+    }
+
+    /// There may be tens of thousands of connections, so the others wait for the next turn.
+    private func tick(from first: Int) {
+        let end = min(first + limits.tickedMax, connections.count)
+        for i in first..<end { connections[i]?.tick(loop.now) }
+        if end == connections.count { return scheduleTick() }
+        ticker = loop.schedule(after: 0) { [self] in tick(from: end) }
+    }
+}
+
+/// TLS as a connection uses it: an engine between the socket and the protocol.
+package protocol TransportSecurity: AnyObject {
+    /// Takes ciphertext from the peer. Appends plaintext to `plain`, and ciphertext to be sent to `cipher`. False when the session
+    /// is over.
+    func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool
+    /// Encrypts `plain` and appends the result to `cipher`.
+    func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool
+    var isEstablished: Bool { get }
+    /// Why the session failed, for the log.
+    var failure: String? { get }
+    var negotiatedProtocol: String? { get }
+    var peerCommonName: String? { get }
+    var peerIssuer: String? { get }
+    /// The peer's certificate belongs to a host, and does not name a user.
+    var peerIsHost: Bool { get }
+    /// The certificate was revoked after the connection began.
+    var isRevoked: Bool { get }
+    /// The authority was trusted when the connection began, but no longer is.
+    var isDistrusted: Bool { get }
+    /// The verified certificate. It is read once, when the connection begins.
+    var shownCertificate: ShownCertificate? { get }
+    /// The server name that the client asked for (SNI).
+    var requestedServerName: String? { get }
+    func shutdown(cipher: inout [UInt8])
+}

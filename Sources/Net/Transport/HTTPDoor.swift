@@ -1,0 +1,85 @@
+// Makes requests to one HTTP server, one at a time, for a thread that waits for the answer. It has a loop of its own, which runs
+// only while it waits.
+
+import HTTP1
+import Linux
+import Primitives
+import TLS
+
+package final class HTTPDoor {
+    package struct Answer {
+        package var status = 0
+        package var fields = HTTPFields()
+        package var body: [UInt8] = []
+    }
+
+    package let origin: HTTPOrigin
+    private let loop: EventLoop
+    private let client: HTTP1Client
+    /// How long no byte may move in either direction before a request is given up.
+    private let silence: UInt64
+
+    package init(_ origin: HTTPOrigin, trustedCA: String?, patienceSeconds: UInt64 = 30) throws(TLSError) {
+        self.origin = origin
+        silence = patienceSeconds * 1_000_000_000
+        do throws(SystemError) { loop = try EventLoop() } catch { throw .library("\(error)") }
+        var tls: TLSContext?
+        if origin.isTLS {
+            var configuration = TLSConfiguration.client(trustedCA: trustedCA)
+            configuration.applicationProtocols = ["http/1.1"]
+            tls = try TLSContext(configuration)
+        }
+        var limits = HTTP1Client.Limits()
+        limits.connectTimeout = min(10_000_000_000, silence)
+        client = HTTP1Client(loop: loop, tls: tls, resolver: Resolver(loop), limits: limits)
+    }
+
+    deinit { client.stop() }
+
+    /// Nil when the text is not the URL of a server. A path is not allowed.
+    package static func origin(_ url: String) -> HTTPOrigin? {
+        let isTLS = url.hasPrefix("https://")
+        guard isTLS || url.hasPrefix("http://") else { return nil }
+        var host = url.dropFirst(isTLS ? 8 : 7)
+        if host.last == "/" { host = host.dropLast() }
+        var port = isTLS ? "443" : "80"
+        if let colon = host.lastIndex(of: ":"), !host[colon...].contains("]") {
+            port = String(host[host.index(after: colon)...])
+            host = host[..<colon]
+        }
+        if host.hasPrefix("["), host.hasSuffix("]") { host = host.dropFirst().dropLast() }
+        guard !host.isEmpty, !host.contains("/"), !host.contains("@"), UInt16(port) != nil else { return nil }
+        return HTTPOrigin(isTLS: isTLS, host: String(host), port: port)
+    }
+
+    package func send(_ method: String, _ target: String, _ fields: HTTPFields, _ body: [UInt8]) -> Result<Answer, HTTPClientError> {
+        var request = HTTP1ClientRequest(method, target, fields: fields, body: body.isEmpty ? .none : .bytes(body))
+        request.silenceTimeout = silence
+        let listener = Listener(loop)
+        _ = client.send(request, to: origin, listener)
+        // On the same machine a refusal may be known at once, and then the loop would never be stopped.
+        if listener.result == nil { loop.run() }
+        return listener.result ?? .failure(.stopped)
+    }
+
+    private final class Listener: HTTP1ResponseHandler {
+        private let loop: EventLoop
+        private var answer = Answer()
+        var result: Result<Answer, HTTPClientError>?
+
+        init(_ loop: EventLoop) { self.loop = loop }
+
+        func head(_ head: HTTPResponseHead) { (answer.status, answer.fields) = (head.status, head.fields) }
+        func body(_ bytes: RawSpan) { answer.body.append(bytes) }
+
+        func ended() {
+            result = .success(answer)
+            loop.stop()
+        }
+
+        func failed(_ error: HTTPClientError) {
+            result = .failure(error)
+            loop.stop()
+        }
+    }
+}

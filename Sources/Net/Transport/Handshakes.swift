@@ -1,0 +1,101 @@
+// The handshakes of TLS connections take place on threads of their own, because one costs as much as a hundred puts. A socket
+// hands over its session and what the client has sent, and gets both back with the answer. In between, nobody else touches them.
+
+import Glibc
+import Linux
+import Primitives
+
+package final class Handshakes: Sendable {
+    /// Shared by all servers of the process. Nil on a machine with a single processor, where nothing would be gained.
+    static let shared: Handshakes? = {
+        let processors = sysconf(Int32(_SC_NPROCESSORS_ONLN))
+        return processors > 1 ? Handshakes(threads: min(threadsMax, processors - 1)) : nil
+    }()
+    private static let threadsMax = 8
+
+    /// A part of a handshake. The loop's thread makes it and gets it back; only the other thread uses it in between.
+    final class Step: @unchecked Sendable {
+        let socket: ServerSocket
+        let tls: any TransportSecurity
+        /// The client's first bytes. Nothing was done for it yet.
+        let isFirst: Bool
+        private let bytes: [UInt8]
+        private(set) var plain: [UInt8] = []
+        private(set) var cipher: [UInt8] = []
+        private(set) var goesOn = true
+        /// Who the client is, once the handshake is complete.
+        private(set) var peer: SecuredPeer?
+
+        init(_ socket: ServerSocket, _ tls: any TransportSecurity, _ bytes: [UInt8], isFirst: Bool) {
+            self.socket = socket
+            self.tls = tls
+            self.bytes = bytes
+            self.isFirst = isFirst
+        }
+
+        fileprivate func take() {
+            // When many clients wait, some give up, and begin again. Their old handshakes must not delay the new ones.
+            if isFirst && socket.inputHasEnded {
+                goesOn = false
+                return
+            }
+            // These variables are free during the call, because the session writes to both.
+            let bytes = bytes
+            var (plain, cipher): ([UInt8], [UInt8]) = ([], [])
+            goesOn = tls.receive(bytes.rawSpan, plain: &plain, cipher: &cipher)
+            (self.plain, self.cipher) = (plain, cipher)
+            if tls.isEstablished { peer = SecuredPeer(tls) }
+        }
+    }
+
+    private let queues: [BlockingQueue<(isFirst: Bool, run: @Sendable () -> Void)>]
+    /// They run as long as the process.
+    private let threads: [BackgroundThread]
+
+    private init(threads count: Int) {
+        let queues = (0..<count).map { _ in BlockingQueue<(isFirst: Bool, run: @Sendable () -> Void)>() }
+        self.queues = queues
+        threads = queues.map { queue in
+            BackgroundThread(name: "handshakes") {
+                var line = HandshakeLine<@Sendable () -> Void>()
+                while let steps = queue.takeAll() {
+                    line.add(steps)
+                    while let step = line.next() {
+                        step()
+                        line.add(queue.takeWaiting())
+                    }
+                }
+            }
+        }
+    }
+
+    /// Calls the socket on its loop when the step is done.
+    func run(_ step: Step, _ mailbox: Mailbox) {
+        queues[Int(step.socket.number) % queues.count].push(
+            (
+                step.isFirst,
+                {
+                    step.take()
+                    mailbox.post { step.socket.tookStep(step) }
+                }
+            ))
+    }
+}
+
+/// The order of steps when there are more clients than can be served at once. Handshakes that have begun are completed first: if all
+/// took turns, each client would wait until nearly all of them are done, and most would have given up by then.
+package struct HandshakeLine<Step> {
+    private var begun = Deque<Step>()
+    private var new = Deque<Step>()
+
+    package init() {}
+
+    package mutating func add(_ steps: [(isFirst: Bool, run: Step)]) {
+        for step in steps { if step.isFirst { new.append(step.run) } else { begun.append(step.run) } }
+    }
+
+    package mutating func next() -> Step? {
+        if !begun.isEmpty { return begun.removeFirst() }
+        return new.isEmpty ? nil : new.removeFirst()
+    }
+}

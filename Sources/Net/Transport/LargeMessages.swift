@@ -1,0 +1,98 @@
+// Lets a connection that sends many large messages send only a few of them at a time.
+//
+// A client may begin as many calls as it likes, and every message is kept in memory until it is complete. A message that fits its
+// stream's window (256 KiB) needs no permission. Of a longer message that much arrives; the rest is requested when the messages
+// already under way leave room. A client's hundred puts of a megabyte are thus all accepted, and a client that never finishes them
+// occupies little memory.
+
+import GRPC
+import HTTP2
+import Primitives
+
+struct LargeMessages {
+    struct Message {
+        var slot: Int
+        var serial: UInt64
+        var length: Int
+    }
+
+    /// The bytes of permitted messages that have not arrived yet.
+    private var bytes = 0
+    private var waiting = Deque<Message>()
+    /// At most how many of the waiting streams have ended. They are removed when it is their turn, or when there are many.
+    private var gone = 0
+
+    /// False when the message has to wait.
+    mutating func take(_ message: Message, max: Int) -> Bool {
+        guard waiting.isEmpty, fits(message.length, max) else {
+            waiting.append(message)
+            return false
+        }
+        bytes += message.length
+        return true
+    }
+
+    /// A permitted message has arrived, or never will.
+    mutating func leave(_ length: Int) {
+        bytes -= length
+        invariant(bytes >= 0, "\(bytes) bytes of large messages")
+    }
+
+    /// Returns the next message that may arrive now.
+    mutating func next(max: Int) -> Message? {
+        guard let first = waiting.first, fits(first.length, max) else { return nil }
+        bytes += first.length
+        return waiting.removeFirst()
+    }
+
+    /// Called when a waiting message is no longer wanted.
+    mutating func forget(_ isWanted: (Message) -> Bool) {
+        gone += 1
+        guard gone > 32, gone > waiting.count / 2 else { return }
+        gone = 0
+        for _ in 0..<waiting.count {
+            let message = waiting.removeFirst()
+            if isWanted(message) { waiting.append(message) }
+        }
+    }
+
+    private func fits(_ length: Int, _ max: Int) -> Bool { bytes == 0 || bytes + length <= max }
+}
+
+extension ServerConnection {
+    /// The head of a message has arrived that is longer than its stream's window. `here`: the bytes received so far.
+    func beginLarge(_ slot: Int, _ session: ServerSession, _ length: Int, here: Int) {
+        session.hold(slot)
+        let message = LargeMessages.Message(slot: slot, serial: session.withStream(slot) { $0.serial }, length: length)
+        if largeMessages.take(message, max: server.limits.largeMessagesMax) { letIn(message, session, rest: length - here) }
+    }
+
+    private func letIn(_ message: LargeMessages.Message, _ session: ServerSession, rest: Int) {
+        session.withStream(message.slot) { stream in
+            stream.roomTaken = message.length
+            // The time allowed for its arrival starts now.
+            stream.arrivingSince = 0
+        }
+        session.welcome(message.slot, rest: rest)
+        server.markDirty(self)
+    }
+
+    /// Called when a stream has received its message, or ends without it, so that others may follow.
+    func endLarge(_ slot: Int, _ session: ServerSession) {
+        let (length, isWaiting) = session.withStream(slot) { stream in
+            defer { stream.roomTaken = 0 }
+            return (stream.roomTaken, stream.keepsWindow && stream.roomTaken == 0)
+        }
+        if isWaiting { largeMessages.forget { session.isCurrent($0.slot, $0.serial) } }
+        guard length > 0 else { return }
+        largeMessages.leave(length)
+        while !isClosed, let next = largeMessages.next(max: server.limits.largeMessagesMax) {
+            guard session.isCurrent(next.slot, next.serial), session.withStream(next.slot, { $0.trailers == nil }) else {
+                largeMessages.leave(next.length)
+                continue
+            }
+            let here = session.withStream(next.slot) { $0.inbound.count } - GRPCFraming.headerSize
+            letIn(next, session, rest: next.length - here)
+        }
+    }
+}

@@ -1,0 +1,106 @@
+// Accepts connections for a server, leaving enough descriptors for the log, the store and the members (`DescriptorLimit`). Above
+// that limit the server is asked to close an idle connection. When all are in use the new connection is dropped, so that the client
+// can try another member, and the listener pauses for a moment instead of spinning. It logs this at most every ten seconds.
+
+import CLinux
+import Glibc
+import Linux
+import Primitives
+
+package final class Listener: EventHandler {
+    /// In one turn. Thousands may come at once, and clients that are there already must not wait for them.
+    package static let acceptedMax = 16
+
+    package let address: SocketAddress
+    private let loop: EventLoop
+    private let descriptor: Int32
+    private let accepted: (Int32) -> Void
+    private let report: (String) -> Void
+    /// Ends other connections to make room for a new one from this address; returns false when none can be ended.
+    private let makeRoom: (SocketAddress?) -> Bool
+    /// Connections with descriptors from this number on are refused.
+    private let line: Int32
+    private var registration: EventLoop.Registration?
+    private var lastReport: UInt64 = 0
+
+    /// `accepted` takes over each new descriptor. `paused`: connections wait in the kernel until `resume` is called.
+    package init(
+        _ address: SocketAddress, loop: EventLoop, options: Socket.ListenOptions = Socket.ListenOptions(),
+        paused: Bool = false, share: DescriptorLimit.Share = .strangers, makeRoom: @escaping (SocketAddress?) -> Bool = { _ in false },
+        report: @escaping (String) -> Void = { _ in }, accepted: @escaping (Int32) -> Void
+    ) throws(SystemError) {
+        self.loop = loop
+        self.accepted = accepted
+        self.report = report
+        self.makeRoom = makeRoom
+        line = DescriptorLimit.line(share)
+        descriptor = try Socket.listen(address, options)
+        self.address = Socket.local(descriptor) ?? address
+        registration = try loop.register(descriptor, self)
+        if paused, let registration { loop.change(registration, readable: false, writable: false) }
+    }
+
+    package func resume() {
+        guard let registration else { return }
+        loop.change(registration, readable: true, writable: false)
+    }
+
+    package func stop() {
+        guard let registration else { return }
+        loop.deregister(registration)
+        self.registration = nil
+        close(descriptor)
+        if address.isUnix { unsafe unlink(address.description) }
+    }
+
+    package func ready(readable: Bool, writable: Bool) {
+        var refused: Set<String> = []
+        defer { if !refused.isEmpty { rest() } }
+        for _ in 0..<Self.acceptedMax {
+            let connection = covey_accept(descriptor)
+            if connection >= 0 {
+                // Other connections may wait behind a refused one.
+                if let kept = belowLine(connection, &refused) { accepted(kept) }
+                continue
+            }
+            switch errno {
+            // All descriptors of the process or the machine are in use. Ending a connection now lets the next one in.
+            case EMFILE, ENFILE, ENOBUFS, ENOMEM:
+                _ = makeRoom(nil)
+                return rest()
+            case EINTR, ECONNABORTED: continue
+            default: return
+            }
+        }
+    }
+
+    /// Returns the connection under a number that it may keep; nil, with the connection closed, when there is none.
+    private func belowLine(_ connection: Int32, _ refused: inout Set<String>) -> Int32? {
+        if connection < line { return connection }
+        defer { close(connection) }
+        let peer = Socket.peer(connection)
+        let host = peer?.host ?? ""
+        if !refused.contains(host) && makeRoom(peer) {
+            let lower = fcntl(connection, F_DUPFD_CLOEXEC, 0)
+            if lower >= 0 && lower < line { return lower }
+            if lower >= 0 { close(lower) }
+        }
+        refused.insert(host)
+        return nil
+    }
+
+    private func rest() {
+        if lastReport == 0 || loop.now > lastReport + 10_000_000_000 {
+            lastReport = loop.now
+            report(
+                "connections to \(address) are refused: all \(line) file descriptors for them are in use; "
+                    + "raise the limit (LimitNOFILE=), or find out who has so many connections")
+        }
+        guard let registration else { return }
+        loop.change(registration, readable: false, writable: false)
+        loop.schedule(after: 100_000_000) { [weak self] in
+            guard let self, let registration = self.registration else { return }
+            loop.change(registration, readable: true, writable: false)
+        }
+    }
+}

@@ -1,0 +1,115 @@
+// Sends an answer that is too large to be built at once. Its beginning waits in the stream's queue until the length of the whole is
+// known. Then it leaves, and whenever the queue runs short the source is asked for the next piece:
+//
+//     replyOrFail -> false    announceRest(bytes)    appendRest, appendRest, ... appendRest(isLast)
+//
+// The messages of a stream can be sent in the same way. Until one is complete, no other may begin:
+//
+//     begin(rest: bytes)    writable -> sendRest    writable -> sendRest ...
+
+import GRPC
+import HTTP2
+import Primitives
+
+/// Builds the rest of an answer. `cancelled` is called when the call ends before the answer is complete.
+package protocol AnswerSource: CallObserver {
+    /// Called when the queue is short, so that `appendRest` may be called now or later.
+    func roomAvailable()
+}
+
+extension ServerConnection {
+    func follow(_ call: Call, _ source: any AnswerSource) {
+        guard let session else { return }
+        let objects = objects(Int(call.slot), session)
+        objects.observer = source
+        objects.source = source
+    }
+
+    func announceRest(_ call: Call, bytes: Int) {
+        guard let session else { return }
+        let slot = Int(call.slot)
+        let isOver = session.withStream(slot) { stream in
+            if stream.trailers != nil { return true }
+            let message = stream.queuedBytes - GRPCFraming.headerSize + bytes
+            GRPCFraming.setLength(message, headerAt: 0, in: &stream.outbound)
+            server.sentBytes &+= UInt64(message)
+            return false
+        }
+        if isOver { return }
+        session.respondGRPC(slot)
+        session.askForRoom(slot)
+        server.markDirty(self)
+    }
+
+    func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        guard let session else { return }
+        let slot = Int(call.slot)
+        var failure: GRPCStatus?
+        var route: Int32 = -1
+        var isLast = false
+        session.expectMore(slot)
+        let isOver = session.withStream(slot) { stream in
+            if stream.trailers != nil { return true }
+            do throws(GRPCStatus) { isLast = try make(&stream.outbound) } catch { failure = error }
+            guard isLast else { return false }
+            stream.trailers = .ok
+            stream.objects?.observer = nil
+            stream.objects?.source = nil
+            route = stream.route
+            return false
+        }
+        if let failure { throw failure }
+        if isOver { return }
+        if isLast { return succeeded(call, session, route) }
+        session.respondGRPC(slot)
+        session.askForRoom(slot)
+        server.markDirty(self)
+    }
+
+    func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) {
+        sendPart(call) { stream in
+            let start = GRPCFraming.reserveHeader(in: &stream.outbound)
+            encode(&stream.outbound)
+            let length = stream.outbound.count - start - GRPCFraming.headerSize + rest
+            GRPCFraming.setLength(length, headerAt: start, in: &stream.outbound)
+            server.sentBytes &+= UInt64(length)
+            if stream.route >= 0 { server.callCounts[Int(stream.route)].streamSent &+= 1 }
+        }
+    }
+
+    func sendRest(_ call: Call, _ part: RawSpan) { sendPart(call) { $0.outbound.append(part) } }
+
+    private func sendPart(_ call: Call, _ append: (inout ServerStream) -> Void) {
+        guard let session else { return }
+        let slot = Int(call.slot)
+        session.expectMore(slot)
+        let isOver = session.withStream(slot) { stream in
+            if stream.trailers != nil { return true }
+            append(&stream)
+            return false
+        }
+        if isOver { return }
+        session.respondGRPC(slot)
+        session.askForRoom(slot)
+        forgivePings()
+        server.markDirty(self)
+    }
+}
+
+extension GRPCServer {
+    /// Names the source for the rest of an answer that `replyOrFail` has begun.
+    package func follow(_ call: Call, _ source: any AnswerSource) { carrier(call)?.follow(call, source) }
+
+    /// The length of the rest is known, so the first part of the answer is sent.
+    package func announceRest(_ call: Call, bytes: Int) { carrier(call)?.announceRest(call, bytes: bytes) }
+
+    /// Sends the next piece. `make` returns true for the last one. If it throws, the error is passed on and the call stays open.
+    package func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
+        try carrier(call)?.appendRest(call, make)
+    }
+
+    /// Sends the beginning of a stream's message, of which so many bytes follow by `sendRest`.
+    package func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) { carrier(call)?.begin(call, rest: rest, encode) }
+
+    package func sendRest(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRest(call, part) }
+}

@@ -1,0 +1,98 @@
+// Counts the memory of one connection, and frees it on request: see `GRPCServer.makeRoom` and `reserve`.
+
+import GRPC
+import HTTP2
+import Primitives
+
+extension ServerConnection {
+    /// How useful a connection is.
+    enum Use {
+        /// The connection has never received an answer, and is not waiting for one.
+        case none
+        /// No call is open on the connection.
+        case idle
+        case calls
+    }
+
+    /// How the connection is used, and roughly since when. Meaningless bytes do not make a connection look more recent.
+    var use: (use: Use, since: UInt64) {
+        switch wire {
+        case .unknown: (.none, openedAt)
+        case .http1(let exchange):
+            exchange.isAnswering ? (.calls, lastRead) : exchange.hasAnswered ? (.idle, lastRead) : (.none, openedAt)
+        case .http2(let session):
+            session.openStreams > 0 ? (.calls, lastRead) : session.highestStreamID > 0 ? (.idle, lastRead) : (.none, openedAt)
+        }
+    }
+
+    /// Closes the connection because its descriptor is needed elsewhere. HTTP/2 clients are told that no call was lost.
+    func giveWay() {
+        if case .http2(let session) = wire {
+            session.goAway(HTTP2ErrorCode.noError)
+            flush()
+        }
+        close()
+    }
+
+    // MARK: Messages that do not arrive
+
+    /// Ends messages and bodies that take too long to arrive. This runs once a second and times only those that are still
+    /// incomplete at the second look, so that messages in a single piece cost nothing.
+    func expireArrivals(_ now: UInt64) {
+        unfinishedSince = .max
+        switch wire {
+        case .unknown: break
+        case .http1(let exchange): if let since = exchange.bodySince { unfinishedSince = since }
+        case .http2(let session):
+            guard session.openStreams > 0 else { return }
+            for slot in 0..<session.slotCount {
+                let (since, held) = session.withStream(slot) { stream -> (UInt64, Int) in
+                    guard stream.isArriving else {
+                        stream.arrivingSince = 0
+                        return (0, 0)
+                    }
+                    if stream.arrivingSince == 0 { stream.arrivingSince = now }
+                    return (stream.arrivingSince, stream.inbound.count)
+                }
+                if since == 0 { continue }
+                unfinishedSince = min(unfinishedSince, since)
+                if now > since + server.limits.arrivalTime(held) { dropArriving(slot, session, isLate: true) }
+            }
+        }
+    }
+
+    /// Ends every message that has not arrived completely.
+    func dropUnfinished() {
+        switch wire {
+        case .unknown: break
+        case .http1(let exchange): exchange.dropBody()
+        case .http2(let session):
+            for slot in 0..<session.slotCount where session.withStream(slot, { $0.isArriving && !$0.inbound.isEmpty }) {
+                dropArriving(slot, session, isLate: false)
+            }
+        }
+    }
+
+    private func dropArriving(_ slot: Int, _ session: ServerSession, isLate: Bool) {
+        let held = session.withStream(slot) { stream in
+            defer { stream.inbound = [] }
+            return stream.inbound.count
+        }
+        server.release(held, of: self)
+        refuse(
+            slot, session,
+            isLate
+                ? GRPCStatus(.deadlineExceeded, "the request did not arrive whole in time")
+                : GRPCStatus(.resourceExhausted, "the server has no room for more unfinished requests; this one was taking too long"))
+    }
+}
+
+extension GRPCServer.Limits {
+    /// How long a message or body may take to arrive, given how much of it is here.
+    func arrivalTime(_ bytes: Int) -> UInt64 { arrivalTimeout + UInt64(bytes >> 14) * 1_000_000_000 }
+}
+
+extension ServerStream {
+    /// Whether bytes are expected: the rest of a message, or the only message of a unary call.
+    fileprivate var isArriving: Bool { isOpen && !remoteEnded && trailers == nil && (tag == 0 || !inbound.isEmpty) }
+}

@@ -1,0 +1,452 @@
+// One accepted connection: a socket, which also does TLS, and the protocol that the first bytes (or ALPN) select.
+//
+//     socket -> HTTP/2 session -> calls        answers -> session -> one write per turn -> socket
+//            -> HTTP/1.1 parser -> requests
+//
+// While output waits for the peer, the session is not asked for more, and when much of it waits the socket is not read either. A
+// peer that does not read thus costs a bounded amount of memory.
+
+import GRPC
+import HTTP1
+import HTTP2
+import Linux
+import Primitives
+
+final class ServerConnection: SocketOwner, CallCarrier {
+    enum Wire {
+        /// No bytes have arrived yet.
+        case unknown
+        case http2(ServerSession)
+        case http1(HTTP1Exchange)
+    }
+
+    // The server outlives its connections, because it closes them first.
+    private unowned(unsafe) var owner: GRPCServer
+    var server: GRPCServer { unsafe owner }
+    /// When more than this is queued, it is sent before the end of the turn.
+    private static let queuedSoonMax = 128 << 10
+
+    let index: Int32
+    private var socket: ServerSocket
+    var peer: PeerIdentity
+    var allowsGRPC = true
+    var allowsHTTP = true
+    var isDirty = false
+
+    var wire = Wire.unknown
+    private var firstBytes: [UInt8] = []
+    private(set) var isClosed = false
+    private var closesAfterFlush = false
+    /// Everything was sent, and the socket closes when the peer has read it.
+    private var isEnding = false
+    /// Called once TLS is established. Incoming data waits for its decision.
+    var admission: GRPCServer.Admission?
+    private var isHeld = false
+    private var heldBytes: [UInt8] = []
+    /// Requests that were read, but wait because the connection has had its share of a turn (`TurnShares`).
+    private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
+    private var share: (turn: UInt64, began: UInt64) = (0, 0)
+    private var waitsForShare = false
+    /// On a further loop: the memory of its calls that the first server has not taken yet.
+    var newsAhead = 0
+    /// The method of the last call, to tell what took long.
+    var lastRoute: Int32 = -1
+    /// The number by which the server's observer of certificates knows this connection.
+    private var certificateNumber: Int?
+    /// The size of unfinished messages and bodies, and the arrival time of the oldest, as of the last look.
+    var unfinishedBytes = 0
+    var unfinishedSince = UInt64.max
+    var largeMessages = LargeMessages()
+    /// The size of answers that the peer has not taken, as of the last write.
+    var unsentBytes = 0
+    let openedAt: UInt64
+    private(set) var lastRead: UInt64
+    private var pingSentAt: UInt64 = 0
+    private var lastPing: UInt64 = 0
+    private var pingStrikes = 0
+    /// The session's turns at the last ping.
+    private var turnsAtPing: UInt64 = 0
+
+    /// The number of the last request. It starts where no other connection of the server has been, so that a call that outlives its
+    /// connection is never taken for one of the next connection in its place.
+    private var serial: UInt64
+    let firstSerial: UInt64
+
+    var load: ConnectionLoad {
+        let last = session.map { $0.nextSerial - 1 } ?? serial
+        return ConnectionLoad(calls: last - firstSerial, receivedBytes: socket.receivedBytes, sentBytes: socket.sentBytes)
+    }
+
+    var transferred: UInt64 { socket.receivedBytes &+ socket.sentBytes }
+    private var transferredBefore: UInt64 = 0
+
+    func takeTransferred() -> UInt64 {
+        defer { transferredBefore = transferred }
+        return transferred &- transferredBefore
+    }
+
+    init(server: GRPCServer, index: Int32, _ accepted: AcceptedSocket) {
+        unsafe owner = server
+        self.index = index
+        serial = server.nextSerials()
+        firstSerial = serial
+        openedAt = server.loop.now
+        lastRead = openedAt
+        peer = PeerIdentity(address: Socket.peer(accepted.descriptor)?.description ?? "", isTLS: accepted.tls != nil)
+        if !peer.address.hasPrefix("/") { Socket.prepare(accepted.descriptor) }
+        socket = ServerSocket(accepted, number: index, loop: server.loop, input: server.input)
+    }
+
+    func start() throws(SystemError) { try socket.start(self) }
+
+    /// Takes the socket off this loop (`MovingConnection`). Nil when something is under way that cannot be handed over.
+    func leave(_ distant: DistantConnection) -> AcceptedSocket? {
+        guard !isClosed, !isEnding, !closesAfterFlush, !isHeld, !isDirty, let released = socket.release() else { return nil }
+        distant.certificateNumber = certificateNumber.take()
+        distant.transferred = (transferred, transferredBefore)
+        return released
+    }
+
+    func join(_ server: GRPCServer, _ released: AcceptedSocket) {
+        unsafe owner = server
+        socket = ServerSocket(released, number: index, loop: server.loop, input: server.input)
+        do throws(SystemError) { try start() } catch { return close() }
+        server.noteDeadline(expireDeadlines(server.loop.now))
+        (share, waitsForShare) = ((0, 0), false)
+        readAgain()
+    }
+
+    var session: ServerSession? {
+        if case .http2(let session) = wire { session } else { nil }
+    }
+
+    // MARK: The socket
+
+    func mayRead() -> Bool {
+        guard hasEnough else { return true }
+        // The next flush stops asking for input.
+        server.markDirty(self)
+        return false
+    }
+
+    func received(_ bytes: RawSpan) {
+        lastRead = server.loop.now
+        server.markDirty(self)
+        if bytes.byteCount == 0 || isEnding || isClosed { return }
+        if isHeld { heldBytes.append(bytes) } else { deliver(bytes) }
+    }
+
+    func roomAvailable() { if !isClosed { server.markDirty(self) } }
+
+    func happened(_ event: SocketEvent) {
+        if isClosed { return }
+        server.markDirty(self)
+        switch event {
+        case .cleartext: peer.isTLS = false
+        case .secured(let peer): secured(peer)
+        case .refused(let reason, let serverName):
+            closesAfterFlush = true
+            server.observeRejection?(peer.address, serverName, reason)
+        case .tlsEnded: closesAfterFlush = true
+        case .inputEnded: endOfInput()
+        case .distrusted:
+            // Nobody is under suspicion: calls under way have a second to end, and the client returns with another certificate.
+            announceDrain(GRPCStatus(.unavailable, "the authority of this client's certificate is not trusted any more"))
+        case .gone: close()
+        }
+    }
+
+    /// Called when the peer sends no more. An HTTP/1.1 request still gets its answer. Calls over HTTP/2 end, because their client
+    /// could not take part in flow control any more.
+    private func endOfInput() {
+        switch wire {
+        case .http1(let exchange): exchange.endOfInput()
+        default: closesAfterFlush = true
+        }
+    }
+
+    private func secured(_ other: SecuredPeer) {
+        peer.commonName = other.commonName
+        peer.issuer = other.issuer
+        peer.isHost = other.isHost
+        if let observer = server.certificateObserver, let certificate = other.certificate {
+            certificateNumber = observer.began(certificate, from: peer.address)
+        }
+        if other.applicationProtocol == "h2" { startHTTP2() }
+        if let admission { ask(admission) }
+    }
+
+    private func ask(_ admission: GRPCServer.Admission) {
+        isHeld = true
+        self.admission = nil
+        admission(peer) { [weak self] isAdmitted in
+            guard let self, !isClosed, isHeld else { return }
+            isHeld = false
+            server.markDirty(self)
+            if !isAdmitted { return close() }
+            let bytes = heldBytes
+            heldBytes = []
+            if !bytes.isEmpty { deliver(bytes.rawSpan) }
+        }
+    }
+
+    private func deliver(_ bytes: RawSpan) {
+        switch wire {
+        case .http2 where hasPostponed: postponed.bytes.append(bytes)
+        case .http2(let session):
+            guard let at = deliver(bytes, from: 0, to: session) else { return }
+            postponed = ([UInt8](bytes.extracting(at..<bytes.byteCount)), 0)
+            readAgain()
+        case .http1(let exchange): exchange.receive(bytes)
+        case .unknown: sniff(bytes)
+        }
+    }
+
+    /// Sends large answers at once, before the next request is read. They are still in the processor's cache, and their memory can
+    /// be reused. Returns where to go on in another turn; nil when nothing is left.
+    private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
+        if share.turn != server.loop.turns { share = (server.loop.turns, Clock.monotonic()) }
+        var at = start
+        while !isClosed && !isEnding {
+            // The socket is full, so everything has to wait anyway.
+            let queuedMax = socket.waitingBytes > 0 ? .max : ServerConnection.queuedSoonMax
+            at = session.receive(bytes, from: at, untilQueued: queuedMax, stepsMax: 3 * TurnShares.callsUntimed)
+            if at < bytes.byteCount && session.queuedBytes > queuedMax { flush() }
+            let took = Clock.monotonic() &- share.began
+            if took > TurnShares.share { server.noteShareTaken(by: peer, lastRoute, took) }
+            if at == bytes.byteCount { break }
+            if took > TurnShares.share || isTooFarAhead { return at }
+        }
+        if session.isFinished { closesAfterFlush = true }
+        return nil
+    }
+
+    private var hasPostponed: Bool { !postponed.bytes.isEmpty }
+    private var isTooFarAhead: Bool { server.relay?.isTooFarAhead(self) ?? false }
+
+    /// Called when what has kept the connection from reading may be over.
+    func readAgain() {
+        server.markDirty(self)
+        if hasPostponed && !waitsForShare { server.shares.add(index) }
+        waitsForShare = hasPostponed
+    }
+
+    /// Takes another share of what was postponed. True when there is more.
+    func goOn() -> Bool {
+        waitsForShare = false
+        guard hasPostponed, !isTooFarAhead, let session else { return false }
+        server.markDirty(self)
+        let bytes = postponed.bytes
+        postponed = deliver(bytes.rawSpan, from: postponed.start, to: session).map { (bytes, $0) } ?? ([], 0)
+        waitsForShare = hasPostponed
+        return hasPostponed
+    }
+
+    /// HTTP/2 without negotiation begins with a fixed preface. Everything else is HTTP/1.1.
+    private func sniff(_ bytes: RawSpan) {
+        firstBytes.append(bytes)
+        let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
+        let count = min(preface.count, firstBytes.count)
+        if firstBytes[..<count] == preface[..<count] {
+            guard count == preface.count else { return }
+            startHTTP2()
+        } else if allowsHTTP {
+            wire = .http1(HTTP1Exchange(connection: self))
+        } else {
+            close()
+            return
+        }
+        let all = firstBytes
+        firstBytes = []
+        deliver(all.rawSpan)
+    }
+
+    private func startHTTP2() {
+        var limits = ServerSession.Limits()
+        limits.maxConcurrentStreams = server.limits.maxConcurrentStreams
+        limits.metadataRead = server.limits.metadataRead
+        let session = ServerSession(
+            owner: self, limits: limits, firstSerial: serial + 1, spares: server.spares, streamRoom: server.streamRoom)
+        wire = .http2(session)
+        if server.isDraining { session.goAway(0) }
+    }
+
+    // MARK: Writing
+
+    /// Sends the protocol's pending output. Called at the end of a turn.
+    func flush() {
+        guard !isClosed, !isEnding else { return }
+        guard socket.drain() else { return updateInterest() }
+        if case .http2(let session) = wire {
+            // Borrows the server's buffer for this call, because a span of it cannot outlive a borrowed property.
+            var output: [UInt8] = []
+            swap(&output, &server.output)
+            while true {
+                output.removeAll(keepingCapacity: true)
+                session.send(into: &output, limit: 192 * 1024)
+                if output.isEmpty { break }
+                if !socket.write(output.rawSpan) { break }
+            }
+            swap(&output, &server.output)
+            if session.isFinished || session.isOver { closesAfterFlush = true }
+        } else if case .http1(let exchange) = wire {
+            var output: [UInt8] = []
+            while !exchange.output.isEmpty {
+                output.removeAll(keepingCapacity: true)
+                swap(&output, &exchange.output)
+                if !socket.write(output.rawSpan) { break }
+                exchange.goOn()
+            }
+            // The buffer is kept for the next turn unless it is large, or the next answer has already begun.
+            if exchange.output.isEmpty && output.capacity <= 1 << 20 {
+                output.removeAll(keepingCapacity: true)
+                swap(&output, &exchange.output)
+            }
+            if exchange.isOver && exchange.output.isEmpty { closesAfterFlush = true }
+        }
+        if isClosed { return }
+        if closesAfterFlush && socket.waitingBytes == 0 { return end() }
+        updateInterest()
+    }
+
+    private func updateInterest() {
+        if isClosed { return }
+        let waiting = socket.waitingBytes
+        if unsentBytes != 0 || waiting != 0 || protocolQueue != 0 {
+            server.countUnsent(waiting + protocolQueue, for: self)
+            if isClosed { return }
+        }
+        let hasMuch = waiting > 0 && waiting + protocolQueue > server.limits.backlogMax
+        socket.read(!closesAfterFlush && !hasMuch && !hasEnough && !isHeld)
+    }
+
+    // MARK: The end
+
+    private func end() {
+        isEnding = true
+        if case .http2(let session) = wire { abandonStreams(session) }
+        socket.end()
+    }
+
+    func close() {
+        guard !isClosed else { return }
+        isClosed = true
+        if case .http2(let session) = wire { abandonStreams(session) }
+        if case .http1(let exchange) = wire { exchange.abandon() }
+        socket.close()
+        if let certificateNumber { server.certificateObserver?.ended(certificateNumber) }
+        server.release(unfinishedBytes, of: self)
+        server.countUnsent(0, for: self)
+        server.removed(index)
+    }
+
+    /// Tells the client that the connection will end soon and ends its streams, but still serves new calls.
+    func announceDrain(_ status: GRPCStatus) {
+        switch wire {
+        case .http2(let session):
+            session.startDrain()
+            finishStreams(session, status)
+            server.markDirty(self)
+        case .http1(let exchange): exchange.drain()
+        case .unknown: if !peer.isTLS { close() }
+        }
+    }
+
+    /// Refuses new calls. The connection closes after the last open one.
+    func drain(_ status: GRPCStatus) {
+        switch wire {
+        case .http2(let session):
+            session.goAway(0)
+            finishStreams(session, status)
+            server.markDirty(self)
+        case .http1: break
+        case .unknown: close()
+        }
+    }
+
+    func tick(_ now: UInt64) {
+        let limits = server.limits
+        socket.tick(now)
+        if isClosed { return }
+        if limits.writeTimeout > 0, socket.waitingSince > 0, now > socket.waitingSince + limits.writeTimeout { return close() }
+        if isEnding { return }
+        expireArrivals(now)
+        if isClosed { return }
+        switch wire {
+        case .unknown:
+            if now > openedAt + limits.headTimeout { close() }
+        case .http1(let exchange):
+            if exchange.isLate(now, lastRead: lastRead) { return close() }
+            if limits.idleTimeout > 0, exchange.isIdle, now > lastRead + limits.idleTimeout { close() }
+        case .http2(let session):
+            if now > lastRead + 10_000_000_000 { session.shrink() }
+            if pingSentAt != 0 {
+                if lastRead > pingSentAt {
+                    pingSentAt = 0
+                } else if now > pingSentAt + limits.keepaliveTimeout {
+                    close()
+                }
+            } else if limits.keepaliveInterval > 0 && now > lastRead + limits.keepaliveInterval {
+                pingSentAt = now
+                session.ping()
+                server.markDirty(self)
+            }
+        }
+    }
+
+    func notePing(_ session: ServerSession) {
+        // A client that receives a large answer pings often to measure the connection. That is allowed.
+        if session.turnsTaken != turnsAtPing {
+            turnsAtPing = session.turnsTaken
+            forgivePings()
+        }
+        let now = server.loop.now
+        // Without an open call there is nothing to keep alive. Like other gRPC servers, this one then allows a ping every two
+        // hours.
+        let interval = session.openStreams > 0 ? server.limits.pingIntervalMin : 7_200_000_000_000
+        if lastPing != 0 && now < lastPing + interval {
+            pingStrikes += 1
+            if pingStrikes > 2 {
+                session.goAway(11, "too_many_pings")
+                closesAfterFlush = true
+            }
+        }
+        lastPing = now
+    }
+
+    /// Called when data is sent. This shows that the connection is in use, so pings are allowed again.
+    func forgivePings() {
+        pingStrikes = 0
+        lastPing = 0
+    }
+
+    /// Whether more input would only have to wait.
+    private var hasEnough: Bool {
+        if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || isTooFarAhead }
+    }
+
+    /// The number of bytes that wait inside the protocol.
+    private var protocolQueue: Int {
+        switch wire {
+        case .http2(let session): session.queuedBytes
+        case .http1(let exchange): exchange.output.count
+        case .unknown: 0
+        }
+    }
+
+    /// The number of bytes that the socket has not taken yet.
+    var backlogBytes: Int { socket.waitingBytes }
+
+    func endAfterFlush() {
+        closesAfterFlush = true
+        server.markDirty(self)
+    }
+
+    /// Called after this side did not read for a while, so that the peer does not count as silent.
+    func forgiveSilence() { lastRead = server.loop.now }
+
+    func nextSerial() -> UInt64 {
+        serial += 1
+        return serial
+    }
+}

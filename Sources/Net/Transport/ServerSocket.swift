@@ -1,0 +1,301 @@
+// An accepted socket with its TLS: plain bytes on one side, what the peer sends and gets on the other.
+//
+//     readable -> [TLS] -> owner                    owner -> [TLS] -> socket
+//
+// Output that the socket does not take waits in `backlog`. Only the loop of its connection calls its functions.
+
+import Glibc
+import Linux
+import Primitives
+
+final class ServerSocket: EventHandler {
+    /// The number of the connection, by which handshakes are spread over their threads.
+    let number: Int32
+    private let descriptor: Int32
+    private let loop: EventLoop
+    private let input: InputBuffer
+    private var tls: (any TransportSecurity)?
+    /// No bytes have arrived yet, and the first one will show whether they are TLS.
+    private var takesCleartext: Bool
+    /// Kept until the socket is closed.
+    private var owner: (any SocketOwner)?
+    private var registration: EventLoop.Registration?
+
+    private var backlog: [UInt8] = []
+    private var backlogStart = 0
+    private(set) var receivedBytes: UInt64
+    private(set) var sentBytes: UInt64
+    /// 0 also when output has not been tried yet. TLS may add to the backlog in the middle of a turn; that is written at its end.
+    private(set) var waitingSince: UInt64 = 0
+
+    private var isClosed = false
+    private var readsPaused = false
+    private var inputEnded = false
+    /// Everything was sent, and the peer has until this time to read it. If the socket were closed while input is unread, the
+    /// kernel would send a reset, which can overtake the last bytes, for example an error page.
+    private var lingersUntil: UInt64 = 0
+    /// Another thread works on the handshake, and `tls` is its own. What arrives meanwhile stays in the socket.
+    private var isShakingHands = false
+    private var hasBegunHandshake = false
+    /// The owner knows that the peer's authority is no longer trusted.
+    private var isDistrusted = false
+
+    init(_ accepted: AcceptedSocket, number: Int32, loop: EventLoop, input: InputBuffer) {
+        self.number = number
+        self.loop = loop
+        self.input = input
+        descriptor = accepted.descriptor
+        tls = accepted.tls
+        takesCleartext = accepted.takesCleartext
+        (receivedBytes, sentBytes) = accepted.transferred
+    }
+
+    func start(_ owner: any SocketOwner) throws(SystemError) {
+        registration = try loop.register(descriptor, self)
+        self.owner = owner
+    }
+
+    // MARK: Reading
+
+    func ready(readable: Bool, writable: Bool) {
+        // Nobody asked for input, so this is the end of the connection. It would be reported until the handshake's turn comes.
+        if isShakingHands && readable { return tell(.gone) }
+        // No read will report the hang-up, and no response can reach the peer: release the connection now.
+        if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return tell(.gone) }
+        if writable { owner?.roomAvailable() }
+        guard readable else { return }
+        var turns = 0
+        // Polling is level-triggered: unread data is reported again, after other connections had their turn.
+        while turns < 4 && !isClosed && !readsPaused && !inputEnded && !isShakingHands {
+            // What arrives at the end is read only to be thrown away.
+            if lingersUntil == 0, owner?.mayRead() != true { break }
+            turns += 1
+            let count = unsafe input.bytes.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
+            if count > 0 {
+                receivedBytes &+= UInt64(count)
+                if lingersUntil == 0 { received(count) }
+                if count < input.bytes.count { break }
+            } else if count == 0 {
+                endOfInput()
+            } else if errno == EINTR {
+                continue
+            } else {
+                if errno != EAGAIN { owner?.happened(.gone) }
+                break
+            }
+        }
+    }
+
+    private func endOfInput() {
+        // Everything was sent and read. An open socket would be reported as readable again and again.
+        if lingersUntil != 0 { return tell(.gone) }
+        inputEnded = true
+        tell(.inputEnded)
+    }
+
+    private func received(_ count: Int) {
+        // Borrows the loop's buffer for this call. Nobody else reads in the meantime.
+        var bytes: [UInt8] = []
+        swap(&bytes, &input.bytes)
+        defer { swap(&bytes, &input.bytes) }
+        let span = bytes.rawSpan.extracting(0..<count)
+        if takesCleartext {
+            takesCleartext = false
+            // This byte begins a TLS handshake. No HTTP request begins with it.
+            if span[byte: 0] != 0x16 {
+                tls = nil
+                tell(.cleartext)
+            }
+        }
+        if let tls { decrypt(span, tls) } else { owner?.received(span) }
+    }
+
+    private func decrypt(_ bytes: RawSpan, _ tls: any TransportSecurity) {
+        let wasEstablished = tls.isEstablished
+        if !wasEstablished, let handshakes = Handshakes.shared {
+            isShakingHands = true
+            updateInterest()
+            defer { hasBegunHandshake = true }
+            return handshakes.run(Handshakes.Step(self, tls, [UInt8](bytes), isFirst: !hasBegunHandshake), loop.mailbox)
+        }
+        var plain: [UInt8] = []
+        let goesOn = tls.receive(bytes, plain: &plain, cipher: &backlog)
+        let peer = !wasEstablished && tls.isEstablished ? SecuredPeer(tls) : nil
+        took(plain, tls, wasEstablished: wasEstablished, peer, goesOn: goesOn)
+    }
+
+    /// Whether the peer has closed its side and everything before that was read. May be called from any thread.
+    var inputHasEnded: Bool {
+        var byte: UInt8 = 0
+        return unsafe recv(descriptor, &byte, 1, Int32(MSG_PEEK | MSG_DONTWAIT)) == 0
+    }
+
+    /// A part of the handshake is done.
+    func tookStep(_ step: Handshakes.Step) {
+        isShakingHands = false
+        guard !isClosed else { return }
+        backlog += step.cipher
+        took(step.plain, step.tls, wasEstablished: false, step.peer, goesOn: step.goesOn)
+        if lingersUntil == 0 { updateInterest() }
+    }
+
+    /// `peer`: who it is, if that was shown just now.
+    private func took(_ plain: [UInt8], _ tls: any TransportSecurity, wasEstablished: Bool, _ peer: SecuredPeer?, goesOn: Bool) {
+        if let peer { tell(.secured(peer)) }
+        owner?.received(plain.rawSpan)
+        if !goesOn {
+            if !tls.isEstablished && !wasEstablished, let reason = tls.failure {
+                tell(.refused(reason: reason, serverName: tls.requestedServerName ?? ""))
+            } else {
+                tell(.tlsEnded)
+            }
+        }
+        if waitingBytes > 0 { owner?.roomAvailable() }
+    }
+
+    private func tell(_ event: SocketEvent) { owner?.happened(event) }
+
+    // MARK: Writing
+
+    var waitingBytes: Int { backlog.count - backlogStart }
+
+    /// Sends bytes, and keeps what does not leave at once. False when more should wait until `roomAvailable`.
+    func write(_ plain: RawSpan) -> Bool {
+        if let tls {
+            guard tls.seal(plain, cipher: &backlog) else {
+                tell(.gone)
+                return false
+            }
+            return drain()
+        }
+        if backlogStart < backlog.count {
+            backlog.append(plain)
+            return drain()
+        }
+        let sent = unsafe plain.withUnsafeBytes { bytes in unsafe writeSome(bytes) }
+        if sent < 0 { return false }
+        if sent < plain.byteCount {
+            waitingSince = loop.now
+            backlog.append(plain.extracting(sent..<plain.byteCount))
+            return false
+        }
+        return true
+    }
+
+    /// The same for what waits.
+    func drain() -> Bool {
+        // The session must not be used now, so nothing can be added to what waits.
+        if isShakingHands { return false }
+        guard backlogStart < backlog.count else { return true }
+        let sent = unsafe backlog.withUnsafeBytes { bytes in
+            unsafe writeSome(UnsafeRawBufferPointer(rebasing: bytes[backlogStart...]))
+        }
+        if sent < 0 { return false }
+        if sent > 0 || waitingSince == 0 { waitingSince = loop.now }
+        backlogStart += sent
+        if backlogStart == backlog.count {
+            backlog.removeAll(keepingCapacity: backlog.capacity <= 65536)
+            backlogStart = 0
+            waitingSince = 0
+            return true
+        }
+        backlog.forgetFront(&backlogStart)
+        return false
+    }
+
+    /// Returns how many bytes the socket took; -1 when the connection is gone.
+    private func writeSome(_ bytes: UnsafeRawBufferPointer) -> Int {
+        var done = 0
+        while done < bytes.count {
+            let count = unsafe Glibc.send(
+                descriptor, bytes.baseAddress! + done, bytes.count - done, Int32(MSG_NOSIGNAL))
+            if count > 0 {
+                done += count
+            } else if errno == EINTR {
+                continue
+            } else if errno == EAGAIN {
+                break
+            } else {
+                tell(.gone)
+                return -1
+            }
+        }
+        sentBytes &+= UInt64(done)
+        return done
+    }
+
+    func read(_ isWanted: Bool) {
+        // At the end everything is read.
+        if lingersUntil != 0 { return }
+        readsPaused = !isWanted
+        updateInterest()
+    }
+
+    private func updateInterest() {
+        guard let registration else { return }
+        loop.change(registration, readable: !readsPaused && !inputEnded && !isShakingHands, writable: backlogStart < backlog.count)
+    }
+
+    // MARK: The end
+
+    /// Ends the connection after everything written so far. The owner is told when that is done (`SocketEvent.gone`).
+    func end() {
+        if inputEnded || lingersUntil != 0 { return tell(.gone) }
+        lingersUntil = loop.now + 1_000_000_000
+        if let tls {
+            tls.shutdown(cipher: &backlog)
+            if !drain() && isClosed { return }
+        }
+        shutdown(descriptor, Int32(SHUT_WR))
+        readsPaused = false
+        if let registration { loop.change(registration, readable: true, writable: false) }
+    }
+
+    func close() {
+        guard !isClosed else { return }
+        isClosed = true
+        if let registration { loop.deregister(registration) }
+        registration = nil
+        Glibc.close(descriptor)
+        owner = nil
+    }
+
+    /// Gives the socket away, so that another loop can serve it. Nil when this is not the moment.
+    func release() -> AcceptedSocket? {
+        guard let registration, !isShakingHands, !takesCleartext, tls?.isEstablished != false else { return nil }
+        guard lingersUntil == 0, !inputEnded, waitingBytes == 0 else { return nil }
+        isClosed = true
+        loop.deregister(registration)
+        self.registration = nil
+        owner = nil
+        return AcceptedSocket(descriptor: descriptor, tls: tls, transferred: (receivedBytes, sentBytes))
+    }
+
+    func tick(_ now: UInt64) {
+        if lingersUntil != 0 {
+            if now > lingersUntil { tell(.gone) }
+            return
+        }
+        guard !isShakingHands, let tls else { return }
+        if tls.isRevoked { return tell(.gone) }
+        guard tls.isDistrusted else { return }
+        // The owner has had a second to end what was under way.
+        if isDistrusted { return tell(.gone) }
+        isDistrusted = true
+        tell(.distrusted)
+    }
+}
+
+/// Shared by all sockets of a loop, because only one of them reads at a time.
+final class InputBuffer {
+    var bytes = [UInt8](repeating: 0, count: 65536)
+}
+
+/// A connection of which nobody reads yet, or no more.
+struct AcceptedSocket {
+    var descriptor: Int32
+    var tls: (any TransportSecurity)?
+    /// The first byte decides whether the connection uses TLS.
+    var takesCleartext = false
+    var transferred: (received: UInt64, sent: UInt64) = (0, 0)
+}

@@ -1,0 +1,176 @@
+// Who asked for which key. While it is off nothing of this exists: `ClientAPI+Access` puts it around the methods when it is on. Of a call
+// it takes a copy of the keys and some numbers; lines are made and written by another thread, some milliseconds later.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import StateMachine
+import Telemetry
+import Transport
+
+package final class AccessLog {
+    /// Which calls are told.
+    package struct Wanted: Sendable, Equatable {
+        package var reads: Bool
+        package var writes: Bool
+        /// Empty: all keys.
+        package var prefixes: [Bytes]
+
+        package init(reads: Bool = false, writes: Bool = true, prefixes: [Bytes] = []) {
+            self.reads = reads
+            self.writes = writes
+            self.prefixes = prefixes
+        }
+
+        /// Whether a key, or some key of a range, is below a prefix. `end`: as in requests, empty for one key, a zero byte for no end.
+        package func touches(_ key: RawSpan, _ end: RawSpan) -> Bool {
+            if prefixes.isEmpty { return true }
+            return prefixes.contains { prefix in
+                let head = key.extracting(first: min(key.byteCount, prefix.count))
+                if head.elementsEqual(prefix.rawSpan) { return true }
+                guard end.byteCount > 0 else { return false }
+                // The range begins before the prefix, and reaches into it.
+                let isOpen = end.byteCount == 1 && end[byte: 0] == 0
+                return key.compare(prefix.rawSpan) < 0 && (isOpen || end.compare(prefix.rawSpan) > 0)
+            }
+        }
+    }
+
+    package struct Settings: Sendable, Equatable {
+        /// A file, or the journal; empty: it is off.
+        package var output = ""
+        package var wanted = Wanted()
+        package var rotation = LogRotation()
+
+        package init() {}
+    }
+
+    /// What was answered is on its way to the disk after this time.
+    private static let delay: UInt64 = 50_000_000
+
+    let wanted: Wanted
+    /// Whose calls are told.
+    unowned var api: ClientAPI?
+    private let loop: EventLoop
+    private let writer: AccessWriter
+    private var notes: AccessNotes
+    private var refusalBudget: RefusalBudget
+    /// Refused calls that were only counted, since the start, and how many of them the log has reported.
+    package private(set) var omittedRefusals = 0
+    private var reportedRefusals = 0
+    private var isFlushScheduled = false
+    /// The clocks, as of the turn in which something was answered last.
+    private var turn: UInt64 = 0
+    private var monotonic: UInt64 = 0
+    private var wall: UInt64 = 0
+
+    package init(_ settings: Settings, _ loop: EventLoop) throws(SystemError) {
+        wanted = settings.wanted
+        notes = AccessNotes(wanted)
+        refusalBudget = RefusalBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
+        self.loop = loop
+        writer = try AccessWriter(to: settings.output, settings.rotation)
+    }
+
+    /// Records the disk did not take in time.
+    package var lostCount: Int { writer.lostCount }
+
+    /// Nil when nothing of it is wanted. `isEarly`: the keys are known only in the end. `read`: finds them in the request.
+    func note(
+        _ method: AccessedMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
+        _ read: (inout AccessedKeys) -> Void = { _ in }
+    ) -> AccessNote? {
+        guard let note = notes.open(isEarly: isEarly, read) else { return nil }
+        let call = reply.call ?? caller.call
+        // Asked once for each connection.
+        if let call, notes.isStranger(call) { notes.introduce(call, api?.server.peer(of: call)) }
+        notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
+        return note
+    }
+
+    func end(_ note: AccessNote, _ result: Result<Bytes, GRPCStatus>) {
+        switch result {
+        case .success(let answer): end(note, answerBytes: answer.count)
+        case .failure(let status): end(note, answerBytes: 0, status)
+        }
+    }
+
+    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool = false, areChangesNoted: Bool = false, _ failure: GRPCStatus? = nil) {
+        defer { notes.close(note) }
+        guard let api else { return }
+        if hasChanges, !areChangesNoted { addChangedKeys(to: note, api.state.kv) }
+        guard notes.hasKeys(note) else { return }
+        if !isFlushScheduled { scheduleFlush() }
+        if turn != loop.now || wall == 0 {
+            turn = loop.now
+            monotonic = Linux.Clock.monotonic()
+            wall = Linux.Clock.wall()
+        }
+        // A token that means nothing names nobody; that it was refused is in the outcome.
+        let user = notes.claim(note).flatMap { api.state.auth.isEnabled ? try? api.identify($0).user : nil } ?? []
+        let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
+        if let failure, isRefusal(failure, of: notes.claim(note), api) {
+            guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
+                omittedRefusals += 1
+                return
+            }
+        } else {
+            refusalBudget.noteRecord(keyBytes: notes.keyBytes(note))
+        }
+        let revision = failure == nil ? api.state.kv.currentRevision : 0
+        func write() -> Bool {
+            notes.write(
+                note, answerBytes: answerBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
+                wall: wall, user: user, failure: words)
+        }
+        if write() { return }
+        handOver()
+        guard write() else { unreachable("a call longer than a page") }
+    }
+
+    /// Whether a failed call certainly had no effect. After a timeout a user's write may have been applied, so it is always recorded.
+    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ api: ClientAPI) -> Bool {
+        guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
+        if failure == EtcdError.tooManyRequests { return true }
+        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.identify(caller ?? .plain)) } catch { return true }
+        return false
+    }
+
+    /// Keys that go with their lease: which they are is known when they are gone.
+    func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
+        if notes.hasKeys(note) { return }
+        for change in kv.changes {
+            kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }
+            kv.breather.step()
+        }
+    }
+
+    private func scheduleFlush() {
+        isFlushScheduled = true
+        // Not weakly: whoever was ever referred to so is slow to hold for the rest of its life, and this is held for each call.
+        loop.schedule(after: Self.delay) { [self] in flush() }
+    }
+
+    /// While the disk is busy, calls gather on one page: many that are nearly empty would take as much memory as full ones.
+    private func flush() {
+        isFlushScheduled = false
+        guard !notes.page.isEmpty else { return }
+        if writer.isIdle { handOver() } else { scheduleFlush() }
+    }
+
+    /// The number of omitted refusals travels with other records, so that refusals alone add no lines.
+    private func handOver() {
+        guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
+        var page = notes.takePage()
+        page.note(omittedRefusals: omittedRefusals - reportedRefusals, at: wall)
+        reportedRefusals = omittedRefusals
+        writer.write(page)
+    }
+
+    /// Nothing is added any more.
+    package func finish() {
+        handOver()
+        writer.finish()
+    }
+}

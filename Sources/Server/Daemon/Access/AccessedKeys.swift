@@ -1,0 +1,103 @@
+// Which keys a request is about, as far as the access log is to tell it. Requests are read here before anybody has checked them, so
+// the depth is bounded, by the limit beyond which the server refuses a transaction.
+
+import Primitives
+import Protobuf
+import Telemetry
+
+struct AccessedKeys {
+    let wanted: AccessLog.Wanted
+    private(set) var list = AccessKeys()
+    /// How many are wanted, shown or not.
+    private(set) var count = 0
+
+    init(_ wanted: AccessLog.Wanted) { self.wanted = wanted }
+
+    /// For another request.
+    mutating func removeAll() {
+        list.removeAll()
+        count = 0
+    }
+
+    /// `end`: empty for a single key, as in requests.
+    mutating func add(_ verb: AccessKeys.Verb, _ key: RawSpan, _ end: RawSpan) {
+        guard verb.isRead ? wanted.reads : wanted.writes, wanted.touches(key, end) else { return }
+        list.append(verb, key, end)
+        count += 1
+    }
+
+    /// Of all keys.
+    mutating func addEverything(_ verb: AccessKeys.Verb) {
+        let zero: Bytes = [0]
+        add(verb, zero.rawSpan, zero.rawSpan)
+    }
+
+    // What does not decode is refused by whoever serves it, and names no key.
+
+    mutating func range(_ message: RawSpan) {
+        guard let request = try? RangeRequestView(decoding: message) else { return }
+        add(.get, request.key, request.rangeEnd)
+    }
+
+    mutating func put(_ message: RawSpan) {
+        guard let request = try? PutRequestView(decoding: message) else { return }
+        add(.put, request.key, message.extracting(first: 0))
+    }
+
+    mutating func deleteRange(_ message: RawSpan) {
+        guard let request = try? DeleteRangeRequestView(decoding: message) else { return }
+        add(.delete, request.key, request.rangeEnd)
+    }
+
+    /// Of both branches: which one is taken is known only when it is applied. Compares come last, so that they do not displace
+    /// operations when a line is full.
+    mutating func txn(_ message: RawSpan) {
+        if !walk(message, .operations, depth: 1), let normalized = try? TxnRequest(decoding: message).encoded() {
+            // The server executes such a request as it is after decoding, which merges repeated fields. A view sees only the last.
+            removeAll()
+            walk(normalized.rawSpan, .operations, depth: 1)
+            if wanted.reads { walk(normalized.rawSpan, .compares, depth: 1) }
+        } else if wanted.reads {
+            walk(message, .compares, depth: 1)
+        }
+    }
+
+    private enum Pass { case operations, compares }
+
+    /// Returns false when an operation contains more than a single request.
+    @discardableResult
+    private mutating func walk(_ txn: RawSpan, _ pass: Pass, depth: Int) -> Bool {
+        guard let request = try? TxnRequestView(decoding: txn) else { return true }
+        guard depth <= WireReader.nestedTxnMax else {
+            let omitted = pass == .operations ? request.success.count + request.failure.count : request.compare.count
+            list.leftOut += omitted
+            count += omitted
+            return true
+        }
+        if pass == .compares {
+            var compares = request.compare.makeIterator()
+            while let bytes = compares.next() {
+                if let compare = try? CompareView(decoding: bytes) { add(.compare, compare.key, compare.rangeEnd) }
+            }
+        }
+        let isSuccessExact = walk(request.success, pass, depth: depth)
+        return walk(request.failure, pass, depth: depth) && isSuccessExact
+    }
+
+    private mutating func walk(_ operations: borrowing RepeatedPayloads, _ pass: Pass, depth: Int) -> Bool {
+        var isExact = true
+        var all = operations.makeIterator()
+        while let bytes = all.next() {
+            guard let operation = try? RequestOpView(decoding: bytes) else { break }
+            if operation.encodedSize != bytes.byteCount { isExact = false }
+            switch (operation.requestField, pass) {
+            case (1, .operations): range(operation.requestRange)
+            case (2, .operations): put(operation.requestPut)
+            case (3, .operations): deleteRange(operation.requestDeleteRange)
+            case (4, _): if !walk(operation.requestTxn, pass, depth: depth + 1) { isExact = false }
+            default: break
+            }
+        }
+        return isExact
+    }
+}

@@ -1,0 +1,113 @@
+// Puts the access log around the methods that touch keys. Without a log they stay as they are.
+
+import GRPC
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+import Transport
+
+extension ClientAPI {
+    /// Before methods are given to the transports.
+    func tell(_ log: AccessLog) {
+        log.api = self
+        member.accessLog = log
+        follow(RPC.KV.range.path, .range, log, isRead: true) { $0.range($1) }
+        follow(RPC.KV.put.path, .put, log) { $0.put($1) }
+        follow(RPC.KV.deleteRange.path, .deleteRange, log) { $0.deleteRange($1) }
+        follow(RPC.KV.txn.path, .txn, log) { $0.txn($1) }
+        follow(RPC.Changes.read.path, .read, log, isRead: true) { keys, _ in keys.addEverything(.get) }
+        follow(stream: RPC.KV.rangeStream.path, .rangeStream, log) { message in
+            (try? RangeRequest(decoding: message)).map { ($0.key, $0.rangeEnd) }
+        }
+        follow(stream: RPC.Maintenance.snapshot.path, .snapshot, log, for: .administrator) { _ in ([0], [0]) }
+        follow(stream: RPC.Watch.watch.path, .watch, log) { message in
+            guard case .createRequest(let create)? = (try? WatchRequest(decoding: message))?.requestUnion else { return nil }
+            return (create.key.isEmpty ? [0] : create.key, create.rangeEnd)
+        }
+        if log.wanted.writes { followLeases(log) }
+        // These ask for keys themselves: in the name of whoever called them.
+        for (method, serve) in unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
+            replace(method) { caller, message, reply in
+                var caller = caller
+                caller.call = reply.call ?? caller.call
+                serve(caller, message, reply)
+            }
+        }
+    }
+
+    private func follow(
+        _ path: String, _ method: AccessedMethod, _ log: AccessLog, isRead: Bool = false,
+        _ read: @escaping (inout AccessedKeys, RawSpan) -> Void
+    ) {
+        guard let serve = unary[path] else { unreachable("no method \(path)") }
+        replace(path) { caller, message, reply in
+            // The server's own looks are nobody's.
+            if caller.isInternal { return serve(caller, message, reply) }
+            let byteCount = isRead ? 0 : message.byteCount
+            guard let note = log.note(method, caller, reply, byteCount: byteCount, { read(&$0, message) }) else {
+                return serve(caller, message, reply)
+            }
+            if case .call(let call) = reply { return serve(caller, message, .noted(call, note)) }
+            serve(caller, message, .told(AccessedCall(log, note, reply)))
+        }
+    }
+
+    // MARK: Leases
+
+    /// Keys that go because their lease was revoked, or has ended.
+    private func followLeases(_ log: AccessLog) {
+        let revoke = RPC.Lease.leaseRevoke.path
+        guard let serve = unary[revoke] else { unreachable("no method \(revoke)") }
+        replace(revoke) { caller, message, reply in
+            guard let note = log.note(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
+            serve(caller, message, .told(AccessedCall(log, note, reply)))
+        }
+        member.followExpiry = {
+            log.note(.leaseExpired, .inner, .nobody, isEarly: true).map { .told(AccessedCall(log, $0, .nobody)) } ?? .nobody
+        }
+    }
+
+    // MARK: Streams
+
+    /// What is asked for is told when it is asked, and whether that was allowed. What is sent is not counted.
+    private func follow(
+        stream path: String, _ method: AccessedMethod, _ log: AccessLog, for admission: Admission = .user,
+        _ read: @escaping (RawSpan) -> (key: Bytes, end: Bytes)?
+    ) {
+        guard log.wanted.reads, let open = streams[path] else { return }
+        replace(stream: path) { [unowned self] caller, outlet in
+            var caller = caller
+            if let outlet = outlet as? GRPCOutlet { caller.call = outlet.call }
+            return ToldStream(open(caller, outlet)) { [unowned self, caller] message in
+                guard !caller.isInternal, let range = read(message) else { return }
+                guard let note = log.note(method, caller, .nobody, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else { return }
+                do throws(GRPCStatus) {
+                    let identity = try identify(caller)
+                    try state.auth.check(identity, .read, key: range.key, rangeEnd: range.end)
+                    if admission == .administrator { try state.auth.checkAdmin(identity) }
+                    log.end(note, answerBytes: 0)
+                } catch { log.end(note, answerBytes: 0, error) }
+            }
+        }
+    }
+}
+
+private final class ToldStream: ServiceStream {
+    private let stream: any ServiceStream
+    private let tell: (RawSpan) -> Void
+
+    init(_ stream: any ServiceStream, _ tell: @escaping (RawSpan) -> Void) {
+        self.stream = stream
+        self.tell = tell
+    }
+
+    func message(_ message: RawSpan) {
+        tell(message)
+        stream.message(message)
+    }
+
+    func halfClosed() { stream.halfClosed() }
+    func cancelled() { stream.cancelled() }
+    func writable() { stream.writable() }
+}

@@ -1,0 +1,114 @@
+// Remembers which clients came to this member with a certificate, and which authority issued it. Before an authority is removed,
+// somebody must know that no client needs it any more, and only members can see that.
+//
+// A client is a subject at an address, so a client that renews its certificate every hour remains one entry. The table is bounded.
+// When an entry is dropped, its time is kept: the table is complete only since then, and "nobody has come" is only claimed for that
+// time.
+
+import JSON
+import Primitives
+import Transport
+
+package struct ClientCertificates: Sendable {
+    package static let entriesMax = 4_096
+
+    package struct Entry: Sendable, Equatable {
+        package var certificate: ShownCertificate
+        /// The client's address without the port.
+        package var host: String
+        /// How many connections are open now.
+        package var open: Int
+        /// When the newest connection began or the last one ended, in seconds since 1970.
+        package var last: Int64
+    }
+
+    private struct Key: Hashable, Sendable {
+        var authority: String
+        var subject: String
+        var host: String
+    }
+
+    /// The table contains every client since this time, in seconds since 1970.
+    package private(set) var completeSince: Int64
+    /// Open connections refer to their entries by index, so free places are reused instead of removed.
+    private var entries: [Entry?] = []
+    private var free: [Int] = []
+    private var places: [Key: Int] = [:]
+
+    package init(since now: Int64) { completeSince = now }
+
+    /// Returns the entry's number; nil when there is no room because every entry has open connections.
+    package mutating func began(_ certificate: ShownCertificate, from host: String, at now: Int64) -> Int? {
+        let key = Key(authority: certificate.authority, subject: certificate.subject, host: host)
+        if let place = places[key] {
+            entries[place]?.certificate = certificate
+            entries[place]?.open += 1
+            entries[place]?.last = now
+            return place
+        }
+        if places.count >= Self.entriesMax { forgetOldest() }
+        guard places.count < Self.entriesMax else {
+            completeSince = now + 1
+            return nil
+        }
+        let entry = Entry(certificate: certificate, host: host, open: 1, last: now)
+        let place: Int
+        if let reused = free.popLast() {
+            entries[reused] = entry
+            place = reused
+        } else {
+            place = entries.count
+            entries.append(entry)
+        }
+        places[key] = place
+        return place
+    }
+
+    package mutating func ended(_ number: Int, at now: Int64) {
+        invariant(entries[number].map { $0.open > 0 } == true, "entry \(number) of client certificates has no open connection")
+        entries[number]?.open -= 1
+        entries[number]?.last = now
+    }
+
+    private mutating func forgetOldest() {
+        let oldest = places.values.filter { entries[$0]?.open == 0 }.min { (entries[$0]?.last ?? 0, $0) < (entries[$1]?.last ?? 0, $1) }
+        guard let oldest, let entry = entries[oldest] else { return }
+        places[Key(authority: entry.certificate.authority, subject: entry.certificate.subject, host: entry.host)] = nil
+        entries[oldest] = nil
+        free.append(oldest)
+        completeSince = max(completeSince, entry.last + 1)
+    }
+
+    /// All entries, sorted by authority, subject and address.
+    package var all: [Entry] {
+        places.sorted { ($0.key.authority, $0.key.subject, $0.key.host) < ($1.key.authority, $1.key.subject, $1.key.host) }
+            .compactMap { entries[$0.value] }
+    }
+
+    /// The number of clients by the authority that issued their certificates: those of the last day, and those connected now.
+    package func counts(at now: Int64) -> [String: (recent: Int, open: Int)] {
+        var counts: [String: (recent: Int, open: Int)] = [:]
+        for entry in all where entry.open > 0 || now - entry.last < 86_400 {
+            counts[entry.certificate.authority, default: (0, 0)].recent += 1
+            if entry.open > 0 { counts[entry.certificate.authority, default: (0, 0)].open += 1 }
+        }
+        return counts
+    }
+
+    /// The list for operators. `asker`: the address of the operator who asks, so that they can recognise their own connection.
+    package func json(at now: Int64, for asker: String) -> JSONValue {
+        .object([
+            .init("now", .number(now)), .init("completeSince", .number(completeSince)), .init("asker", .string(asker)),
+            .init(
+                "clients",
+                .array(
+                    all.map { entry in
+                        .object([
+                            .init("authority", .string(entry.certificate.authority)), .init("subject", .string(entry.certificate.subject)),
+                            .init("issuer", .string(entry.certificate.issuer)), .init("notAfter", .number(entry.certificate.notAfter)),
+                            .init("address", .string(entry.host)), .init("open", .number(entry.open)), .init("last", .number(entry.last)),
+                        ])
+                    })),
+        ])
+    }
+}

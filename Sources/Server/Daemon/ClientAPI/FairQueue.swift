@@ -1,0 +1,71 @@
+// A queue that is fair to hosts and connections: it takes one item from each host in turn, and within a host one from each
+// connection. A client that asks for a thousand things waits for all thousand; another client waits for only one of them.
+//
+//     host A: c1 x x x x x   c2 x        taken: A/c1  B/c9  A/c2  B/c9  A/c1  A/c1 ...
+//     host B: c9 x x
+
+import Primitives
+
+struct FairQueue<Element> {
+    struct Origin: Equatable {
+        var host: String
+        var connection: Int32
+    }
+
+    private struct Line {
+        let connection: Int32
+        var waiting = Deque<Element>()
+    }
+
+    private struct Host {
+        let name: String
+        var lines: [Line]
+        var count = 0
+    }
+
+    /// The host whose turn is next comes first; after its turn it goes to the end.
+    private var hosts: [Host] = []
+    private(set) var count = 0
+    let countMax: Int
+
+    init(countMax: Int) { self.countMax = countMax }
+
+    /// Returns the element that has to go when there is no room: the last one of the host with the most, which may be this very
+    /// one.
+    mutating func append(_ element: Element, from origin: Origin) -> Element? {
+        let host = hosts.firstIndex { $0.name == origin.host } ?? hosts.endIndex
+        if host == hosts.endIndex { hosts.append(Host(name: origin.host, lines: [])) }
+        let line = hosts[host].lines.firstIndex { $0.connection == origin.connection } ?? hosts[host].lines.endIndex
+        if line == hosts[host].lines.endIndex { hosts[host].lines.append(Line(connection: origin.connection)) }
+        hosts[host].lines[line].waiting.append(element)
+        hosts[host].count += 1
+        count += 1
+        return count > countMax ? removeSurplus() : nil
+    }
+
+    mutating func removeFirst() -> Element? {
+        guard !hosts.isEmpty else { return nil }
+        var host = hosts.removeFirst()
+        var line = host.lines.removeFirst()
+        let element = line.waiting.removeFirst()
+        if !line.waiting.isEmpty { host.lines.append(line) }
+        host.count -= 1
+        if host.count > 0 { hosts.append(host) }
+        count -= 1
+        return element
+    }
+
+    private mutating func removeSurplus() -> Element? {
+        guard let host = hosts.indices.max(by: { hosts[$0].count < hosts[$1].count }),
+            let line = hosts[host].lines.indices.max(by: {
+                hosts[host].lines[$0].waiting.count < hosts[host].lines[$1].waiting.count
+            })
+        else { return nil }
+        let element = hosts[host].lines[line].waiting.removeLast()
+        if hosts[host].lines[line].waiting.isEmpty { hosts[host].lines.remove(at: line) }
+        hosts[host].count -= 1
+        if hosts[host].count == 0 { hosts.remove(at: host) }
+        count -= 1
+        return element
+    }
+}

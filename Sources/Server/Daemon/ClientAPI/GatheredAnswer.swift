@@ -1,0 +1,50 @@
+// Makes a large answer for a caller inside the server, who needs all of it at once. It takes the memory of the whole answer, but others
+// are served in between.
+
+import GRPC
+import MVCC
+import Primitives
+
+final class GatheredAnswer: LongRead {
+    private unowned let api: ClientAPI
+    private let reply: Reply
+    /// Nil at the end.
+    private var pieces: AnswerPieces?
+    private var isMeasured = false
+    private var bytes: Bytes
+
+    var connection: Int32 { -1 }
+    var queuedBytes: Int { bytes.count }
+    var revision: Int64? { pieces?.rest.revision }
+
+    /// `beginning`: what was made already.
+    init(_ api: ClientAPI, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+        self.api = api
+        self.reply = reply
+        bytes = beginning
+        pieces = AnswerPieces(api, rest, for: self)
+    }
+
+    func goOn() -> Bool {
+        guard let pieces else { return false }
+        do throws(GRPCStatus) {
+            if !isMeasured {
+                isMeasured = try pieces.measure()
+                return true
+            }
+            guard let piece = try pieces.next(weightMax: api.longReads.pieceWeight) else { return false }
+            bytes += piece
+            guard pieces.isFinished else { return true }
+            end(.success(bytes))
+        } catch { end(.failure(error)) }
+        return false
+    }
+
+    func giveUp() { end(.failure(EtcdError.readTooSlowly)) }
+
+    private func end(_ result: Result<Bytes, GRPCStatus>) {
+        pieces = nil
+        api.longReads.end(self)
+        api.member.respond(reply, result)
+    }
+}

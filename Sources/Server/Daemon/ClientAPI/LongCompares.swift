@@ -1,0 +1,34 @@
+// The compares of a transaction that concern very many keys. They take turns with the long reads, and then the transaction goes on.
+
+import GRPC
+import MVCC
+import Primitives
+import Transport
+
+final class LongCompares: SlicedWork {
+    private static let keysAtATime = 300
+
+    private unowned let api: ClientAPI
+    private let message: Bytes
+    private let compares: SettledCompares
+    private let done: (RawSpan, SettledCompares) -> Void
+    let connection: Int32
+
+    init(_ api: ClientAPI, _ call: Call?, _ message: RawSpan, _ done: @escaping (RawSpan, SettledCompares) -> Void) throws(GRPCStatus) {
+        guard api.waitingBytes + message.byteCount <= ClientAPI.waitingBytesMax else { throw EtcdError.tooManyRequests }
+        api.waitingBytes += message.byteCount
+        self.api = api
+        self.message = Bytes(message)
+        self.done = done
+        compares = SettledCompares(self.message)
+        connection = call?.connection ?? -1
+    }
+
+    func goOn() -> Bool {
+        guard compares.step(api.state.kv, budget: Self.keysAtATime) else { return true }
+        let message = message
+        api.waitingBytes -= message.count
+        done(message.rawSpan, compares)
+        return false
+    }
+}

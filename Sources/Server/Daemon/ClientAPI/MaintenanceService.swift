@@ -1,0 +1,171 @@
+// Maintenance requests: alarms, status, hashes, snapshots and versions.
+
+import Compatibility
+import GRPC
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+import Transport
+
+extension ClientAPI {
+    func addMaintenance() {
+        add("/etcdserverpb.Maintenance/Alarm", for: .user, AlarmRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            if request.action != .get { try state.auth.checkAdmin(identity) }
+            // A request without a meaning has no effect in any release, and 3.4 would crash on an alarm without a member and a
+            // kind.
+            guard request.isMeaningful else { return answer(reply, AlarmResponse(header: header())) }
+            member.propose(request, identity: identity, reply)
+        }
+        add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            answer(reply, status())
+        }
+        add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            member.defragment { [unowned self] error in
+                member.respond(reply, error.map { .failure(GRPCStatus(.unknown, "\($0)")) } ?? .success(DefragmentResponse().encoded()))
+            }
+        }
+        add("/etcdserverpb.Maintenance/Hash", for: .administrator, HashRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            let times = member.families?.mvcc.hashDurationSeconds
+            hash(0, times, reply) { [unowned self] result in
+                HashResponse(header: header(), hash: result.hash).encoded()
+            }
+        }
+        add("/etcdserverpb.Maintenance/HashKV", for: .administrator, HashKVRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            let times = member.families?.mvcc.hashRevDurationSeconds
+            hash(request.revision, times, reply) { [unowned self] result in
+                HashKVResponse(
+                    header: header(), hash: result.hash, compactRevision: result.compactRevision,
+                    hashRevision: result.revision
+                ).encoded()
+            }
+        }
+        add("/etcdserverpb.Maintenance/MoveLeader", for: .administrator, MoveLeaderRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            guard member.isLeader else { throw EtcdError.notLeader }
+            guard let target = state.membership[MemberID(request.targetID)], !target.isLearner else {
+                throw EtcdError.badLeaderTransferee
+            }
+            moveLeader(to: target.id) { [unowned self] result in
+                member.respond(reply, result.map { MoveLeaderResponse().encoded() })
+            }
+        }
+        add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            try downgrade(request, reply)
+        }
+        add(stream: "/etcdserverpb.Maintenance/Snapshot") { [unowned self] caller, outlet in
+            SnapshotStream(self, caller, outlet)
+        }
+    }
+
+    func status() -> StatusResponse {
+        var response = StatusResponse()
+        response.header = header()
+        response.version = member.serverVersion
+        response.dbSize = Int64(member.store.allocatedBytes)
+        response.dbSizeInUse = Int64(member.store.usedBytes)
+        response.leader = member.leader.rawValue
+        response.isLearner = member.isLearner
+        response.raftIndex = member.committed
+        response.raftTerm = member.term
+        response.raftAppliedIndex = state.appliedIndex
+        response.errors =
+            (member.hasLeader ? [] : [EtcdError.noLeader.message])
+            + state.alarms.list().map { alarm in
+                "memberID:\(alarm.member) alarm:\(alarm.type == .nospace ? "NOSPACE" : alarm.type == .corrupt ? "CORRUPT" : "NONE") "
+            }
+        response.dbSizeQuota = Int64(member.settings.quotaBytes ?? 0)
+        if member.level.hasStorageVersion { response.storageVersion = storageVersion ?? "" }
+        var downgrade = DowngradeInfo()
+        downgrade.enabled = state.membership.downgrade.isEnabled
+        downgrade.targetVersion = state.membership.downgrade.target
+        response.downgradeInfo = downgrade
+        return response
+    }
+
+    /// Hands the leadership over, and waits until the other member leads.
+    private func moveLeader(to target: MemberID, _ done: @escaping (Result<Void, GRPCStatus>) -> Void) {
+        guard target != member.identity.member else { return done(.success(())) }
+        let deadline = member.loop.now + member.settings.requestTimeout
+        member.transferLeadership(to: target)
+        func look() {
+            if member.leader == target { return done(.success(())) }
+            guard member.loop.now < deadline, !member.isStopped else { return done(.failure(EtcdError.timeoutLeaderTransfer)) }
+            member.loop.schedule(after: member.settings.heartbeat / 2, look)
+        }
+        look()
+    }
+
+    /// Hashes the store in slices between turns, so that a large store does not hold up other calls.
+    private func hash(_ revision: Int64, _ times: Histogram?, _ reply: Reply, _ done: @escaping (StoreHash) -> Bytes) {
+        let began = Linux.Clock.monotonic()
+        hash(revision) { [unowned self] result in
+            times?.observe(nanoseconds: Linux.Clock.monotonic() - began)
+            member.respond(reply, result.map(done))
+        }
+    }
+
+    func hash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
+        // A hash taken by a compaction stays the answer for its revision, even after later compactions.
+        if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
+        do throws(KeyValueError) {
+            continueHash(try state.kv.beginHash(revision), state.kv, done)
+        } catch { done(.failure(GRPCStatus(error))) }
+    }
+
+    private func continueHash(
+        _ job: HashJob, _ kv: KeyValueStore, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void
+    ) {
+        // A snapshot may have replaced the store in the meantime.
+        guard kv === state.kv else { return done(.failure(EtcdError.timeout)) }
+        var job = job
+        do throws(KeyValueError) {
+            if let result = try kv.hashStep(&job, budget: 2_000) {
+                done(.success(result))
+            } else {
+                let next = job
+                member.loop.schedule(after: 0) { [tether] in tether.owner?.continueHash(next, kv, done) }
+            }
+        } catch { done(.failure(GRPCStatus(error))) }
+    }
+
+    private func downgrade(_ request: DowngradeRequest, _ reply: Reply) throws(GRPCStatus) {
+        switch request.action {
+        case .validate, .enable:
+            guard let target = ClusterVersion(request.version.filter { $0 == "." }.count == 1 ? request.version + ".0" : request.version)
+            else { throw EtcdError.wrongDowngradeVersionFormat }
+            guard let current = state.membership.version else { throw EtcdError.clusterVersionNotFound }
+            // A 3.4 member panics when it finds this request in its log, and again at every start.
+            guard current.knowsMembershipRequests else { throw EtcdError.notCapable }
+            guard target.release == current.release.oneBelow else {
+                throw EtcdError.invalidDowngradeTargetVersion
+            }
+            guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }
+            let answer = DowngradeResponse(header: header(), version: member.level.shown(current))
+            guard request.action == .enable else { return self.answer(reply, answer) }
+            setDowngrade(enabled: true, "\(target.release)", reply, answer)
+        case .cancel:
+            let version = state.membership.version.map { member.level.shown($0) } ?? ""
+            let answer = DowngradeResponse(header: header(), version: version)
+            guard state.membership.downgrade.isEnabled else { return self.answer(reply, answer) }
+            setDowngrade(enabled: false, "", reply, answer)
+        default: throw EtcdError.unknownMethod
+        }
+    }
+
+    private func setDowngrade(enabled: Bool, _ target: String, _ reply: Reply, _ answer: DowngradeResponse) {
+        var request = MembershipPB.DowngradeInfoSetRequest()
+        request.enabled = enabled
+        request.ver = target
+        member.propose(request, .body { [unowned self] result in member.respond(reply, result.map { _ in answer.encoded() }) })
+    }
+}

@@ -1,0 +1,72 @@
+// A client asks how long a lease has left, and perhaps for its keys. The member that was asked catches up, and then knows whether
+// the lease exists and which keys it has. Only the remaining time comes from the leader. Many keys are sent like any large response.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+import Transport
+
+struct TimeToLiveCall {
+    unowned let api: ClientAPI
+    let request: LeaseTimeToLiveRequest
+    let caller: Caller
+    let reply: Reply
+
+    private var id: LeaseID { LeaseID(request.id) }
+
+    func start() {
+        api.member.linearizableAcrossElections { failure in
+            if let failure { return api.member.respond(reply, .failure(failure)) }
+            if let response = api.timeToLive(id) { finish(response) } else { askLeader() }
+        }
+    }
+
+    private func askLeader() {
+        var asked = LeasePB.LeaseInternalRequest()
+        asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
+        // A member that has just been elected knows the time only once it has applied the first entry of its term.
+        let restart = { [tether = api.tether] in
+            _ = api.member.loop.schedule(after: 1_000_000) { if tether.owner != nil { start() } }
+        }
+        api.forward("/leases/internal", body: asked.encoded(), ifElected: restart) { result in
+            api.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
+        }
+    }
+
+    private func response(in answer: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
+        // This is not an error: a lease that does not exist has no time left.
+        if answer.status == 404 { return LeaseTimeToLiveResponse(id: request.id, ttl: -1) }
+        guard answer.status == 200, let response = (try? LeasePB.LeaseInternalResponse(decoding: answer.body))?.leaseTimeToLiveResponse
+        else { throw GRPCStatus(.unknown, answer.text) }
+        return response
+    }
+
+    private func finish(_ response: LeaseTimeToLiveResponse) {
+        guard request.keys, response.ttl >= 0 else { return send(response) }
+        api.member.betweenEntries { api.failing(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+    }
+
+    private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {
+        guard let keys = api.state.lessor.keys(of: id) else { return send(LeaseTimeToLiveResponse(id: request.id, ttl: -1)) }
+        // Checked here, so that it covers exactly the keys that are sent.
+        try api.state.authoriseTimeToLive(id, withKeys: true, try api.identify(caller))
+        var response = response
+        guard keys.count > ClientAPI.listedAtOnceMax else {
+            response.keys = Array(keys.all)
+            return send(response)
+        }
+        if let call = reply.call ?? caller.call { try api.admitLargeRead(from: call.connection) }
+        response.header = api.header()
+        let beginning = response.encoded()
+        reply.began(api.member.accessLog, answerBytes: beginning.count, nil)
+        api.sendLarge(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
+    }
+
+    private func send(_ response: LeaseTimeToLiveResponse) {
+        var response = response
+        response.header = api.header()
+        api.answer(reply, response)
+    }
+}

@@ -1,0 +1,145 @@
+// What a watch stream sends piece by piece, at the pace of its client and in turns with other long reads: large events, and everything
+// that comes after them. Encoded events are shared by all streams, and those of a large revision stay in the store, so a stream holds
+// only the piece that is on its way.
+//
+//     message 1: head, piece | piece | piece ...    message 2: head, piece | piece ...      (several when the watcher wants fragments)
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+final class WatchBacklog: LongRead {
+    enum Events {
+        case none
+        /// `ends`: where its messages end.
+        case encoded(WatchEventBlock, ends: [Int])
+        case stored(StoredEvents)
+    }
+
+    /// With more than this on its way to the client, the next piece waits.
+    private static let queuedMax = 64 << 10
+    /// The memory of an item without its events.
+    private static let itemBytes = 256
+
+    private unowned let api: ClientAPI
+    private let outlet: any StreamOutlet
+    private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
+    /// The memory that the items keep alive.
+    private(set) var bytes = 0
+    /// Of the first item: the message that is being sent, and how many bytes of events have left.
+    private var message = 0
+    private var sent = 0
+    private var isWaiting = false
+    /// The revisions of the stored events among the items.
+    private var revisions: [Int64: Int] = [:]
+    /// Called when everything was sent, or with the reason why it cannot be.
+    private var done: ((GRPCStatus?) -> Void)?
+
+    init(_ api: ClientAPI, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+        self.api = api
+        self.outlet = outlet
+        self.done = done
+        isWaiting = true
+        api.longReads.begin(self)
+    }
+
+    var connection: Int32 { outlet.connection }
+    var queuedBytes: Int { outlet.queuedBytes }
+    var revision: Int64? { revisions.keys.min() }
+
+    /// Whether these events take no more memory, because they wait for another watcher of the stream already.
+    func endsWith(_ block: WatchEventBlock) -> Bool {
+        guard !items.isEmpty, case .encoded(let last, _) = items[items.count - 1].events else { return false }
+        return last === block
+    }
+
+    /// `head`: what comes before the events in each message.
+    func add(_ head: Bytes, _ events: Events) {
+        var size = Self.itemBytes
+        if case .encoded(let block, _) = events, !endsWith(block) { size += block.bytes.count }
+        if case .stored(let stored) = events { revisions[stored.revision, default: 0] += 1 }
+        items.append((head, events, size))
+        bytes += size
+    }
+
+    /// There is room for the next piece.
+    func resume() {
+        guard !isWaiting, done != nil else { return }
+        isWaiting = true
+        api.longReads.resume(self)
+    }
+
+    func goOn() -> Bool {
+        // Small messages leave together, but what was measured or read from the store is enough for one step.
+        for _ in 0..<64 {
+            guard let (head, events, _) = items.first else { return end(nil) }
+            guard outlet.queuedBytes <= Self.queuedMax else {
+                isWaiting = false
+                outlet.notifyWritable()
+                return false
+            }
+            let pieceBytes = min(outlet.pieceBytes, api.longReads.pieceWeight)
+            switch events {
+            case .none:
+                _ = outlet.send { $0 += head }
+                dropFirst()
+            case .encoded(let block, let ends):
+                let bytes = block.bytes
+                send(bytes.rawSpan.extracting(sent..<min(ends[message], sent + pieceBytes)), head, ends)
+            case .stored(let stored):
+                do throws(GRPCStatus) { try goOn(with: stored, head, pieceBytes) } catch { return end(error) }
+                return true
+            }
+        }
+        return true
+    }
+
+    private func goOn(with stored: StoredEvents, _ head: Bytes, _ pieceBytes: Int) throws(GRPCStatus) {
+        let piece: Bytes
+        do throws(KeyValueError) {
+            guard try stored.measure(api.state.kv) else { return }
+            piece = try stored.read(api.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
+        } catch { throw GRPCStatus(.unavailable, "covey: this member got another store while it sent events; watch again") }
+        let size = head.count + stored.ends[message] - sent
+        guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
+        if !piece.isEmpty { send(piece.rawSpan, head, stored.ends) }
+    }
+
+    private func send(_ piece: RawSpan, _ head: Bytes, _ ends: [Int]) {
+        if sent == (message == 0 ? 0 : ends[message - 1]) {
+            outlet.begin(rest: ends[message] - sent - piece.byteCount) { output in
+                output += head
+                if message < ends.count - 1 { WatchStream.markFragment(&output) }
+                output.append(piece)
+            }
+        } else {
+            outlet.sendRest(piece)
+        }
+        sent += piece.byteCount
+        if sent == ends[message] { message += 1 }
+        if message == ends.count { dropFirst() }
+    }
+
+    private func dropFirst() {
+        let item = items.removeFirst()
+        (bytes, message, sent) = (bytes - item.bytes, 0, 0)
+        guard case .stored(let stored) = item.events, let count = revisions[stored.revision] else { return }
+        revisions[stored.revision] = count == 1 ? nil : count - 1
+    }
+
+    func giveUp() { _ = end(EtcdError.readTooSlowly) }
+
+    /// Nobody wants the rest.
+    func cancel() {
+        done = nil
+        _ = end(nil)
+    }
+
+    private func end(_ failure: GRPCStatus?) -> Bool {
+        (items, revisions) = (Deque(), [:])
+        api.longReads.end(self)
+        done.take()?(failure)
+        return false
+    }
+}

@@ -1,0 +1,318 @@
+// Watch streams: passes requests to the hub, and turns deliveries from the hub into messages. When a client does not keep up, its
+// stream accepts no more deliveries. Once there is room again, its watchers continue by reading from the store.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+import Transport
+
+package final class WatchService: WatchSink {
+    /// How many bytes may wait on a stream before its watchers are paused.
+    static let queueBytesMax = 4 << 20
+
+    private unowned let api: ClientAPI
+    /// By their tags. A tag is used again, because the hub forgets it when it closes the stream. It has 0 then, which is nobody's.
+    private var streams: [WatchStream?] = [nil]
+    private var freeTags: [UInt64] = []
+    /// A member may deliver a million events a second.
+    private var times = SampledTimes()
+
+    /// What was copied to streams in one turn.
+    private var copied = (turn: UInt64(0), bytes: 0)
+
+    init(_ api: ClientAPI) { self.api = api }
+
+    package var streamCount: Int { streams.count - 1 - freeTags.count }
+
+    func add(_ stream: WatchStream) -> UInt64 {
+        guard let tag = freeTags.popLast() else {
+            streams.append(stream)
+            return UInt64(streams.count - 1)
+        }
+        streams[Int(tag)] = stream
+        return tag
+    }
+
+    /// Whether this turn has the time to copy so many bytes of events. Small ones cost less to copy than to keep for later.
+    func mayCopy(_ bytes: Int) -> Bool {
+        if bytes < 4 << 10 { return true }
+        if copied.turn != api.member.loop.turns { copied = (api.member.loop.turns, 0) }
+        copied.bytes += bytes
+        return copied.bytes <= 1 << 20
+    }
+
+    func remove(_ tag: UInt64) {
+        streams[Int(tag)] = nil
+        freeTags.append(tag)
+    }
+
+    /// Called when users, roles or authentication itself have changed, so that nobody receives events that they may no longer read.
+    func checkPermissions() {
+        guard api.state.auth.isEnabled else { return }
+        for tag in streams.indices { streams[tag]?.checkPermissions() }
+    }
+
+    package func deliver(_ delivery: WatchDelivery) -> Bool {
+        guard let stream = streams[Int(delivery.stream)] else { return true }
+        guard let start = times.begin(), case .events(let block, _) = delivery.content else { return stream.deliver(delivery) }
+        defer {
+            let (seconds, weight) = times.end(start)
+            let families = api.member.families?.debugging
+            families?.serverWatchEventsSeconds.observe(seconds, weight: weight)
+            families?.serverWatchSecondsPerEvent.observe(seconds / Double(max(1, block.count)), weight: weight)
+        }
+        return stream.deliver(delivery)
+    }
+
+    /// For what is rare enough to measure each time.
+    func measured<Result>(_ family: KeyPath<DebuggingFamilies, Histogram>, _ body: () -> Result) -> Result {
+        let start = Linux.Clock.monotonic()
+        defer { api.member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
+        return body()
+    }
+}
+
+extension ClientAPI {
+    func addWatch() {
+        add(stream: "/etcdserverpb.Watch/Watch") { [unowned self] caller, outlet in WatchStream(self, caller, outlet) }
+    }
+}
+
+final class WatchStream: ServiceStream {
+    private let api: ClientAPI
+    private let caller: Caller
+    private let outlet: any StreamOutlet
+    private var number: WatchHub.StreamNumber
+    private var tag: UInt64 = 0
+    private var queued = 0
+    private var isOver = false
+    /// While there is one, everything goes through it, so that the order is kept.
+    private var backlog: WatchBacklog?
+    private let pieceBytes: Int
+    private var progressTimer: TimerID?
+    /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
+    private var user: Bytes?
+
+    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.api = api
+        self.caller = caller
+        self.outlet = outlet
+        pieceBytes = outlet.pieceBytes
+        number = 0
+        tag = api.watchService.add(self)
+        number = api.member.hub.open(tag: tag)
+        scheduleProgress()
+    }
+
+    // MARK: Requests
+
+    func message(_ message: RawSpan) {
+        guard !isOver else { return }
+        guard backlog?.bytes ?? 0 < 16 * WatchService.queueBytesMax else {
+            return end(GRPCStatus(.resourceExhausted, "covey: this stream goes on asking, but does not read its answers"))
+        }
+        let request: WatchRequest
+        do { request = try WatchRequest(decoding: message) } catch {
+            return end(EtcdError.undecodableRequest("\(error)"))
+        }
+        switch request.requestUnion {
+        case .createRequest(let create): self.create(create)
+        case .cancelRequest(let cancel):
+            if api.member.hub.cancel(cancel.watchId, on: number) {
+                answer {
+                    $0.watchId = cancel.watchId; $0.canceled = true
+                }
+            }
+        case .progressRequest: api.member.hub.progressRequest(number, api.state.kv, api.watchService)
+        case nil: break
+        }
+    }
+
+    private func create(_ create: WatchCreateRequest) {
+        let key = create.key.isEmpty ? [0] : create.key
+        do throws(GRPCStatus) {
+            try authorise(key: key, rangeEnd: create.rangeEnd)
+        } catch { return refuse("\(error)") }
+        do throws(WatchError) {
+            let id = try api.member.hub.create(WatcherRequest(create), on: number, api.state.kv)
+            answer {
+                $0.watchId = id; $0.created = true
+            }
+            if api.member.hub.hasLagging { api.member.loop.turnAgain() }
+        } catch {
+            switch error {
+            case .duplicateID: refuse(WatchCancelReason.duplicateID)
+            case .emptyRange: refuse(WatchCancelReason.emptyRange)
+            case .negativeStart: refuse(WatchCancelReason.compacted)
+            }
+        }
+    }
+
+    private func authorise(key: Bytes, rangeEnd: Bytes) throws(GRPCStatus) {
+        let auth = api.state.auth
+        guard auth.isEnabled, !caller.isInternal else { return }
+        let identity =
+            if let user { Identity(user: user, authRevision: auth.revision) } else { try api.identify(caller) }
+        // A signed token may be outdated, which the name alone would no longer show.
+        try auth.checkUser(identity)
+        user = identity.user
+        try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
+    }
+
+    func checkPermissions() {
+        guard !isOver else { return }
+        for watch in api.member.hub.ranges(number) {
+            do throws(GRPCStatus) { try authorise(key: watch.key, rangeEnd: watch.end) } catch {
+                _ = api.member.hub.cancel(watch.id, on: number)
+                answer {
+                    $0.watchId = watch.id
+                    $0.canceled = true
+                    $0.cancelReason = "\(error)"
+                }
+            }
+        }
+    }
+
+    private func refuse(_ reason: String) {
+        answer {
+            $0.watchId = -1
+            $0.created = true
+            $0.canceled = true
+            $0.cancelReason = reason
+        }
+    }
+
+    private func answer(_ fill: (inout WatchResponse) -> Void) {
+        var response = WatchResponse()
+        response.header = api.header()
+        fill(&response)
+        send(response)
+    }
+
+    private func send(_ response: WatchResponse) {
+        if let backlog { return backlog.add(response.encoded(), .none) }
+        queued = api.watchService.measured(\.serverWatchControlSeconds) { outlet.send { response.append(to: &$0) } ?? 0 }
+    }
+
+    // MARK: Deliveries
+
+    func deliver(_ delivery: WatchDelivery) -> Bool {
+        guard !isOver else { return true }
+        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogHasRoom(for: delivery) else {
+            // The queue may have emptied in the meantime.
+            outlet.notifyWritable()
+            return false
+        }
+        switch delivery.content {
+        case .progress where backlog != nil: postpone(delivery, .none)
+        case .progress: send(delivery, [], 0..<0, isFragment: false)
+        case .compacted(let revision):
+            var response = WatchResponse()
+            response.header = api.header(revision: false)
+            response.watchId = delivery.watchID
+            response.canceled = true
+            response.compactRevision = revision
+            send(response)
+        case .stored(let events): postpone(delivery, .stored(events))
+        case .events(let block, let cuts):
+            let bytes = block.bytes
+            guard backlog == nil, bytes.count <= pieceBytes, api.watchService.mayCopy(bytes.count) else {
+                postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
+                break
+            }
+            var start = 0
+            for cut in cuts {
+                send(delivery, bytes, start..<cut, isFragment: true)
+                start = cut
+            }
+            send(delivery, bytes, start..<bytes.count, isFragment: false)
+        }
+        return true
+    }
+
+    /// Events are encoded once for all watchers. Only the small head in front of them differs.
+    private func send(_ delivery: WatchDelivery, _ events: Bytes, _ part: Range<Int>, isFragment: Bool) {
+        let (revision, id) = (delivery.revision, delivery.watchID)
+        queued =
+            outlet.send { output in
+                appendHead(revision, id, isFragment: isFragment, to: &output)
+                output.append(events.rawSpan.extracting(part))
+            } ?? 0
+    }
+
+    private func appendHead(_ revision: Int64, _ watchID: Int64, isFragment: Bool, to output: inout Bytes) {
+        api.state.appendHeader(revision: revision, to: &output)
+        if watchID != 0 { output.appendWire(2, watchID) }
+        if isFragment { WatchStream.markFragment(&output) }
+    }
+
+    static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
+
+    private func backlogHasRoom(for delivery: WatchDelivery) -> Bool {
+        guard let backlog else { return true }
+        if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
+        return backlog.bytes < WatchService.queueBytesMax
+    }
+
+    private func postpone(_ delivery: WatchDelivery, _ events: WatchBacklog.Events) {
+        if backlog == nil {
+            backlog = WatchBacklog(api, outlet) { [weak self] failure in
+                guard let self else { return }
+                backlog = nil
+                if let failure { return end(failure) }
+                queued = outlet.queuedBytes
+                // There may be watchers that were refused meanwhile.
+                outlet.notifyWritable()
+            }
+        }
+        var head = Bytes()
+        appendHead(delivery.revision, delivery.watchID, isFragment: false, to: &head)
+        backlog?.add(head, events)
+    }
+
+    func writable() {
+        guard !isOver else { return }
+        if let backlog { return backlog.resume() }
+        queued = 0
+        if api.member.hub.isBlocked(number) {
+            api.member.hub.resume(number)
+            api.member.loop.turnAgain()
+        }
+    }
+
+    // MARK: Progress and the end
+
+    private func scheduleProgress() {
+        var random = SystemRandomNumberGenerator()
+        let interval = api.member.settings.progressInterval
+        let delay = interval + UInt64.random(in: 0...(interval / 10), using: &random)
+        progressTimer = api.member.loop.schedule(after: delay) { [weak self] in
+            guard let self, !isOver else { return }
+            api.watchService.measured(\.serverWatchProgressSeconds) {
+                api.member.hub.progressTick(number, api.state.kv, api.watchService)
+            }
+            scheduleProgress()
+        }
+    }
+
+    /// The client may send no more requests, but events continue.
+    func halfClosed() {}
+
+    func cancelled() {
+        guard !isOver else { return }
+        isOver = true
+        backlog.take()?.cancel()
+        if let progressTimer { api.member.loop.cancel(progressTimer) }
+        api.member.hub.close(number)
+        api.watchService.remove(tag)
+    }
+
+    private func end(_ status: GRPCStatus) {
+        cancelled()
+        outlet.finish(status)
+    }
+}

@@ -1,0 +1,47 @@
+// A thread for long work. The result is delivered on the loop that asked for it.
+
+import Linux
+import Primitives
+
+final class Worker {
+    private let queue = BlockingQueue<@Sendable () -> Void>()
+    private let thread: BackgroundThread
+
+    /// `isModest`: the work can wait while others need the processor.
+    /// `givesWay`: it has many short tasks in a row. The system would let it do them for milliseconds, while the log's thread waits.
+    init(name: String, isModest: Bool = false, givesWay: Bool = false) {
+        let queue = queue
+        thread = BackgroundThread(name: name) {
+            if isModest { BackgroundThread.yieldToOthers() }
+            while let tasks = queue.takeAll() {
+                for task in tasks {
+                    if givesWay { BackgroundThread.giveWay() }
+                    task()
+                }
+            }
+        }
+    }
+
+    deinit {
+        queue.close()
+        thread.join()
+    }
+
+    func run<Result: Sendable>(
+        _ loop: EventLoop, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
+    ) {
+        let mailbox = loop.mailbox
+        let box = LoopBound(done)
+        queue.push {
+            let result = work()
+            mailbox.post { box.value(result) }
+        }
+    }
+}
+
+/// Carries an object that belongs to the loop's thread through another thread and back, untouched.
+struct LoopBound<Value>: @unchecked Sendable {
+    // Created and used only on the loop's thread. Other threads merely hold a reference.
+    let value: Value
+    init(_ value: Value) { self.value = value }
+}

@@ -1,0 +1,168 @@
+// The settings of a server: typed, complete and checked. The rest of the server never looks at a flag.
+
+import CLI
+import Compatibility
+import Primitives
+import Telemetry
+
+package struct ServerConfiguration: Sendable {
+    package enum ClusterState: String, Sendable { case new, existing }
+
+    package struct KeepAlive: Sendable, Equatable {
+        package var minimumInterval: Int64
+        package var interval: Int64
+        package var timeout: Int64
+    }
+
+    package struct AutoCompaction: Sendable, Equatable {
+        package enum Mode: String, Sendable { case periodic, revision }
+        package var mode: Mode
+        /// The text as it was given; `retention()` parses it.
+        package var retentionText: String
+    }
+
+    /// The certificates for one kind of listener, and its demands on those who connect.
+    package struct TLS: Sendable, Equatable {
+        package var certFile = ""
+        package var keyFile = ""
+        /// The certificate for outgoing connections; empty when it is the same as `certFile`.
+        package var clientCertFile = ""
+        package var clientKeyFile = ""
+        package var requiresClientCertificate = false
+        package var trustedCAFile = ""
+        package var crlFile = ""
+        package var selfSigned = false
+        package var allowedCommonNames: [String] = []
+        package var allowedHostnames: [String] = []
+        package var skipsClientSANVerification = false
+
+        package var isEmpty: Bool { certFile.isEmpty && keyFile.isEmpty }
+    }
+
+    package struct Discovery: Sendable, Equatable {
+        package var srvDomain = ""
+        package var srvName = ""
+        package var token = ""
+        package var endpoints: [String] = []
+        package var dialTimeout: Int64 = 0
+        package var requestTimeout: Int64 = 0
+        package var keepAliveTime: Int64 = 0
+        package var keepAliveTimeout: Int64 = 0
+        package var insecureTransport = true
+        package var insecureSkipVerify = false
+        package var certFile = ""
+        package var keyFile = ""
+        package var caFile = ""
+        package var user = ""
+        package var password = ""
+        /// The URL of the v2 service.
+        package var url = ""
+        package var proxy = ""
+        package var fallsBackToProxy = false
+
+        package var isUsed: Bool { !token.isEmpty || !url.isEmpty }
+        /// The token from which the ids of the cluster and its members are derived.
+        package var clusterToken: String { url.isEmpty ? token : url }
+    }
+
+    // Member
+    package var name: String
+    package var dataDirectory: String
+    /// True when --data-dir was left out.
+    package var dataDirectoryIsDefault: Bool
+    package var walDirectory: String
+    package var walDirectIO: Bool
+    package var snapshotCount: UInt64
+    package var snapshotCatchupEntries: UInt64
+    package var heartbeatMilliseconds: UInt64
+    package var electionMilliseconds: UInt64
+    package var initialElectionTickAdvance: Bool
+    package var listenPeerURLs: [MemberURL]
+    package var listenClientURLs: [MemberURL]
+    package var listenClientHTTPURLs: [MemberURL]
+    package var listenMetricsURLs: [MemberURL]
+    /// 0 for the default of 2 GiB, negative for no limit. `quotaBytes` is the effective value.
+    package var quotaBackendBytes: Int64
+    package var batchInterval: Int64
+    package var batchLimit: Int64
+    package var transactionOperationsMax: UInt64
+    package var requestBytesMax: UInt64
+    package var concurrentStreamsMax: UInt32
+    /// While this file exists, only the clients it lists are admitted. Empty: all.
+    package var clientAdmissionFile: String
+    package var clientLimits: ClientLimitRules
+    package var keepAlive: KeepAlive
+    /// 0 for as many as are useful on this machine.
+    package var loops: UInt64
+    package var reusePort: Bool
+    /// The member to which the data must belong; nil: see `DataOwner`.
+    package var expectedMember: MemberID?
+    package var expectedCluster: ClusterID?
+    /// A file outside the data directory; empty for none.
+    package var promiseFile: String
+    /// Whether to convert the data of an etcd server.
+    package var importsEtcdData: Bool
+
+    // Cluster
+    package var advertisePeerURLs: [MemberURL]
+    package var advertiseClientURLs: [MemberURL]
+    package var initialCluster: String
+    package var initialClusterState: ClusterState
+    package var initialClusterToken: String
+    package var strictReconfigCheck: Bool
+    package var preVote: Bool
+    package var autoCompaction: AutoCompaction
+    package var discovery: Discovery
+    package var forceNewCluster: Bool
+    /// The release line that this server claims to belong to; nil for the cluster's own.
+    package var level: Level?
+    /// The v2 API was both requested and excluded.
+    package var wantsV2AndNot = false
+
+    // Security
+    package var clientTLS: TLS
+    package var peerTLS: TLS
+    package var selfSignedValidityYears: UInt64
+    package var cipherSuites: [String]
+    package var tlsMinVersion: String
+    package var tlsMaxVersion: String
+    package var corsOrigins: [String]
+    package var hostWhitelist: [String]
+    package var authToken: String
+    package var bcryptCost: Int
+    package var authTokenTTLSeconds: UInt64
+
+    // Observation
+    package var extensiveMetrics: Bool
+    package var log: LogSettings
+    package var accessLog: AccessLog.Settings
+    /// Nil: calls are not traced.
+    package var traces: Tracer.Settings?
+    package var warningUnaryRequestDuration: Int64
+    package var warningApplyDuration: Int64
+
+    // Features
+    package var enableGateway: Bool
+    package var corruptCheckInterval: Int64
+    package var compactHashCheckInterval: Int64
+    package var bootstrapDefragThresholdMegabytes: UInt64
+    package var scrubInterval: Int64
+    package var watchProgressInterval: Int64
+    package var downgradeCheckInterval: Int64
+    package var learnersMax: Int64
+    package var gates: FeatureGates
+
+    package static let defaultQuotaBytes: Int64 = 2 * 1024 * 1024 * 1024
+
+    /// Nil when there is no limit.
+    package var quotaBytes: Int64? {
+        quotaBackendBytes < 0 ? nil : quotaBackendBytes == 0 ? ServerConfiguration.defaultQuotaBytes : quotaBackendBytes
+    }
+
+    /// How long a client's request may take: two election timeouts and five seconds.
+    package var requestTimeout: Int64 {
+        5 * GoDuration.second + 2 * Int64(electionMilliseconds) * GoDuration.millisecond
+    }
+
+    package var electionTicks: Int { Int(electionMilliseconds / heartbeatMilliseconds) }
+}

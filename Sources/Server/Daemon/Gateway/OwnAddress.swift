@@ -1,0 +1,29 @@
+// Keeps a gateway or proxy from forwarding to itself. Otherwise each connection would open the next one until no descriptor is
+// left.
+
+import CLI
+import Linux
+
+enum OwnAddress {
+    /// Refuses to start when one of the endpoints (`host:port`, with or without a scheme) is the address on which the program
+    /// itself listens. Names that cannot be resolved now are ignored.
+    static func refusal(_ endpoints: [String], listeningAt own: SocketAddress) -> String? {
+        for endpoint in endpoints {
+            let bare = ["http://", "https://"].first { endpoint.hasPrefix($0) }.map { String(endpoint.dropFirst($0.count)) } ?? endpoint
+            guard let (host, port) = HostPort.split(bare), port == "\(own.port)",
+                let addresses = try? SocketAddress.resolve(host: host, port: port),
+                let same = addresses.first(where: { leads($0.host, to: own.host) })
+            else { continue }
+            return "endpoint \(bare) (\(same.host)) is the address that this program listens at, \(own): each connection would open "
+                + "the next one. Give the addresses of members with --endpoints"
+        }
+        return nil
+    }
+
+    private static let everywhere: Set = ["0.0.0.0", "::"]
+
+    private static func leads(_ host: String, to own: String) -> Bool {
+        if everywhere.contains(own) { return everywhere.contains(host) || Socket.isOfThisHost(host) }
+        return host == own || everywhere.contains(host)
+    }
+}

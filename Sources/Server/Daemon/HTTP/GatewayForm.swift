@@ -1,0 +1,76 @@
+// The format of the gateway's errors, and how strictly it reads JSON. Both depend on the member's level, because etcd's gateway
+// changed with 3.6.
+
+import Compatibility
+import GRPC
+import HTTP1
+import JSON
+import Primitives
+
+enum GatewayForm: Sendable {
+    /// The format of the 3.5 releases.
+    case first
+    /// Release 3.6 and later.
+    case later
+
+    init(_ level: Level) { self = level.hasSecondGateway ? .later : .first }
+
+    var rules: JSONRules { self == .first ? .first : .later }
+
+    /// The answer for a failed call.
+    func error(_ status: GRPCStatus) -> (headers: [(name: String, value: String)], body: Bytes) {
+        var headers = [(name: "Content-Type", value: "application/json")]
+        if self == .later, status.code == .unauthenticated { headers.append(("Www-Authenticate", status.message)) }
+        var writer = JSONWriter(escapesHTML: true)
+        writer.beginObject()
+        if self == .first {
+            writer.name("error")
+            writer.string(status.message)
+        }
+        GatewayForm.append(status, to: &writer)
+        writer.endObject()
+        return (headers, writer.bytes)
+    }
+
+    /// The last line of a stream that has failed.
+    func errorLine(_ status: GRPCStatus) -> Bytes {
+        var writer = JSONWriter(escapesHTML: true)
+        writer.beginObject()
+        writer.name("error")
+        writer.beginObject()
+        switch self {
+        case .first:
+            writer.name("grpc_code")
+            writer.number(status.code.rawValue)
+            writer.name("http_code")
+            writer.number(status.code.httpStatus())
+            writer.name("message")
+            writer.string(status.message)
+            writer.name("http_status")
+            writer.string(HTTPStatus.reason(status.code.httpStatus()))
+        case .later: GatewayForm.append(status, to: &writer)
+        }
+        writer.endObject()
+        writer.endObject()
+        return writer.bytes
+    }
+
+    private static func append(_ status: GRPCStatus, to writer: inout JSONWriter) {
+        writer.name("code")
+        writer.number(status.code.rawValue)
+        writer.name("message")
+        writer.string(status.message)
+    }
+
+    /// The answer when no method has this path.
+    var nowhere: PlainResponse { self == .first ? .text(404, "Not Found\n") : refusal(404, GRPCStatus(.notFound, "Not Found")) }
+
+    var methodNotAllowed: PlainResponse {
+        self == .first ? .text(405, "Method Not Allowed\n") : refusal(501, GRPCStatus(.unimplemented, "Method Not Allowed"))
+    }
+
+    private func refusal(_ code: Int, _ status: GRPCStatus) -> PlainResponse {
+        let (headers, body) = error(status)
+        return PlainResponse(code, headers, String(decoding: body, as: UTF8.self))
+    }
+}

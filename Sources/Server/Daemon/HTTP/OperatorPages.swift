@@ -1,0 +1,91 @@
+// Pages of the client port that only the cluster's operator may read; `covey certs clients`, `covey top` and `covey finalize` use them. An
+// operator has a verified certificate for the user root, the same name that makes a client root when users are switched on.
+// Certificates of the cluster's hosts do not count, whatever name they carry.
+
+import HTTP1
+import JSON
+import Linux
+import Primitives
+import Transport
+
+/// The member's data directory, as far as its format matters here.
+package struct StorageFormat: Sendable, Equatable {
+    /// The format in which the data is written, and the newest one that this program can write.
+    package var current: Int
+    package var newest: Int
+
+    package init(current: Int, newest: Int) { (self.current, self.newest) = (current, newest) }
+}
+
+package final class OperatorPages: CertificateObserver {
+    package static let prefix = "/covey/"
+
+    private var clients: ClientCertificates
+    private let now: () -> Int64
+    /// Returns the storage format, after raising it to the given one if there is one. Set as soon as there is a member.
+    package var format: (_ raisedTo: Int?) -> Result<StorageFormat, StorageFormatRefusal> = { _ in
+        .failure(StorageFormatRefusal(description: "the member has no data yet"))
+    }
+
+    /// What clients did since the last look. Set as soon as clients are served.
+    package var load: () -> (nanoseconds: UInt64, clients: [ClientLoad]) = { (0, []) }
+
+    package struct StorageFormatRefusal: Error, Equatable, CustomStringConvertible {
+        package var description: String
+        package init(description: String) { self.description = description }
+    }
+
+    package init(now: @escaping () -> Int64 = { Int64(Clock.wall() / 1_000_000_000) }) {
+        self.now = now
+        clients = ClientCertificates(since: now())
+    }
+
+    // MARK: Who comes
+
+    package func began(_ certificate: ShownCertificate, from address: String) -> Int? {
+        clients.began(certificate, from: PeerIdentity.host(of: address), at: now())
+    }
+
+    package func ended(_ number: Int) { clients.ended(number, at: now()) }
+
+    package var counts: [String: (recent: Int, open: Int)] { clients.counts(at: now()) }
+
+    // MARK: Answering
+
+    package func answer(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainResponse {
+        guard peer.isTLS, peer.commonName == "root", !peer.isHost else {
+            return .text(403, "this page is for the user root, by a client certificate of that name\n")
+        }
+        switch (request.method, request.path) {
+        case ("GET", "/covey/clients"): return .json(clients.json(at: now(), for: peer.host).text() + "\n")
+        case ("GET", "/covey/load"): return .json(Self.json(load()).text() + "\n")
+        case ("GET", "/covey/storage-format"): return told(format(nil))
+        case ("POST", "/covey/storage-format"):
+            // A body that is not JSON contains no number either, and the answer says so.
+            guard let wanted = (try? JSONValue(parsing: request.body))?["format"]?.int64, let number = Int(exactly: wanted) else {
+                return .text(400, "want {\"format\": NUMBER}\n")
+            }
+            return told(format(number))
+        case (_, "/covey/clients"), (_, "/covey/load"), (_, "/covey/storage-format"): return .methodNotAllowed()
+        default: return .notFound
+        }
+    }
+
+    private static func json(_ load: (nanoseconds: UInt64, clients: [ClientLoad])) -> JSONValue {
+        let clients = load.clients.map { client in
+            JSONValue.object([
+                .init("name", .string(client.name)), .init("address", .string(client.host)),
+                .init("connections", .number(client.connections)), .init("calls", .number(client.calls)),
+                .init("receivedBytes", .number(client.receivedBytes)), .init("sentBytes", .number(client.sentBytes)),
+            ])
+        }
+        return .object([.init("nanoseconds", .number(load.nanoseconds)), .init("clients", .array(clients))])
+    }
+
+    private func told(_ result: Result<StorageFormat, StorageFormatRefusal>) -> PlainResponse {
+        switch result {
+        case .failure(let refusal): .text(409, "\(refusal)\n")
+        case .success(let format): .json("{\"format\":\(format.current),\"newest\":\(format.newest)}\n")
+        }
+    }
+}

@@ -1,0 +1,130 @@
+// Answers small ranges on a further loop, through the member's `ReadWindow`. It only ever says yes: whatever is large, unusual, wrong
+// or forbidden goes to the member, which has all the rules and their errors.
+//
+// In a cluster, linearizable reads wait here. At the end of a turn one question goes to the member for all that have arrived; when that
+// is answered, the member has applied everything that was acknowledged before them.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+import Transport
+
+final class LoopReads: LoopService {
+    private typealias Waiting = (context: CallContext, message: Range<Int>)
+    private enum Outcome { case answered, needsLeader, isForMember }
+
+    private static let messageBytesMax = 2 << 10
+    private static let waitingMax = 4_096
+
+    let method = "/etcdserverpb.KV/Range"
+
+    private unowned let loop: FurtherLoop
+    private let server: GRPCServer
+    private let member: MemberLine
+    private let window: ReadWindow
+    private let permits: ReadPermits
+    private let header: AnswerHeader
+    private let versions = ClientVersions()
+    private let durations: Histogram?
+    private var times: SampledTimes
+    /// Opened while the state of this number was shown, and kept until the end of the turn.
+    private var view: (number: UInt64, view: any StoreView)?
+    private var pairs = FoundPairs()
+    /// Those of this turn, with their messages, and how many wait in all.
+    private var waiting: (reads: [Waiting], bytes: Bytes) = ([], [])
+    private var waitingCount = 0
+
+    /// Called on the member's thread.
+    init(_ api: ClientAPI, _ loop: FurtherLoop) {
+        self.loop = loop
+        server = loop.server
+        member = MemberLine(api, from: loop.server.loop)
+        window = api.member.windows.add()
+        permits = ReadPermits(member)
+        header = api.state.header
+        durations = api.member.families?.server.rangeDurationSeconds("true")
+        times = api.rangeTimes
+        api.member.loop.turnAgain()
+    }
+
+    func take(_ context: CallContext, _ message: RawSpan) -> Bool {
+        guard message.byteCount <= Self.messageBytesMax else { return false }
+        let outcome = answer(context, message, isConfirmed: false)
+        guard outcome == .needsLeader, waitingCount < Self.waitingMax else { return outcome == .answered }
+        waiting.reads.append((context, waiting.bytes.count..<waiting.bytes.count + message.byteCount))
+        waiting.bytes.append(message)
+        waitingCount += 1
+        return true
+    }
+
+    func endTurn() {
+        if view != nil {
+            view = nil
+            let counts = versions.counts
+            window.answered.withLock { $0 = counts }
+        }
+        if waiting.reads.isEmpty { return }
+        let (reads, bytes) = waiting
+        waiting = ([], [])
+        member.ask { (api, answer: @escaping (GRPCStatus?) -> Void) in
+            // After the turn the window is open again.
+            api.member.linearizable { [loop = api.member.loop] failure in loop.afterTurn { answer(failure) } }
+        } then: { [unowned self] failure in
+            waitingCount -= reads.count
+            for (context, message) in reads where server.isOpen(context.call) {
+                if let failure { server.finish(context.call, failure) } else { confirmed(context, bytes.rawSpan.extracting(message)) }
+            }
+        }
+    }
+
+    private func confirmed(_ context: CallContext, _ message: RawSpan) {
+        if answer(context, message, isConfirmed: true) == .answered { return }
+        // The member need not ask the leader again. Of a field that comes twice, the last one counts.
+        let settled = Bytes(message) + RangeRequest(serializable: true).encoded()
+        loop.forward(context, settled.rawSpan)
+    }
+
+    private func answer(_ context: CallContext, _ message: RawSpan, isConfirmed: Bool) -> Outcome {
+        // The member finds the same errors, and tells them.
+        guard let request = try? RangeRequestView(decoding: message), (try? RequestChecks.range(request)) != nil else {
+            return .isForMember
+        }
+        let options = RangeOptions(request)
+        if options.visitsAll { return .isForMember }
+        let start = times.begin()
+        var (result, revision, term): (RangeResult?, Int64, Term) = (nil, 0, 0)
+        let outcome: Outcome = window.shown.withLock { shown in
+            guard let shown, shown.facts.hasLeader else { return .isForMember }
+            if let permissions = shown.facts.permissions,
+                permits.keys(of: Caller(context), permissions)?.contains(key: request.key, rangeEnd: request.rangeEnd) != true
+            {
+                return .isForMember
+            }
+            guard isConfirmed || request.serializable || shown.facts.readsAtOnce else { return .needsLeader }
+            if view?.number != shown.number {
+                guard let opened = shown.store.modestView() else { return .isForMember }
+                view = (shown.number, opened)
+            }
+            result = shown.keys.find(request.key, request.rangeEnd, options, into: &pairs)
+            (revision, term) = (shown.keys.revision, shown.facts.term)
+            return .answered
+        }
+        guard outcome == .answered else { return outcome }
+        guard let result, let view = view?.view else { return .isForMember }
+        versions.unary(context, hasMetadata: !context.hasNoMetadata)
+        server.reply(context.call) { output in
+            header.append(revision: revision, term: term, to: &output)
+            pairs.read(view, into: &output)
+            result.appendCounts(to: &output)
+        }
+        if let start {
+            let (seconds, weight) = times.end(start)
+            durations?.observe(seconds, weight: weight)
+        }
+        return .answered
+    }
+}

@@ -1,0 +1,79 @@
+// Measures how long entries take to apply, by kind of request, and how long their clients waited. The clock is read once for each
+// entry, because one ends where the next begins.
+
+import Linux
+import Primitives
+import Protobuf
+import StateMachine
+import Telemetry
+
+final class ApplyTimes {
+    private typealias Times = (apply: Histogram, request: Histogram)
+
+    private let family: Labelled<Histogram>
+    private let requests: Labelled<Histogram>
+    /// The frequent kinds, two entries for each: failed and succeeded.
+    private var frequent: [Times?]
+    /// When the last entry was applied.
+    private(set) var mark: UInt64 = 0
+
+    private static let frequentKinds = 16
+
+    init(_ families: ServerFamilies) {
+        family = families.applyDurationSeconds
+        requests = families.requestDurationSeconds
+        frequent = [Times?](repeating: nil, count: 2 * ApplyTimes.frequentKinds)
+    }
+
+    func begin() { mark = Clock.monotonic() }
+
+    /// Records that an entry of `kind` was applied whose caller has waited since `asked`. Returns how long it took.
+    func applied(_ kind: UInt32, _ data: Bytes, ok: Bool, asked: UInt64?) -> UInt64 {
+        let now = Clock.monotonic()
+        let took = now &- mark
+        mark = now
+        guard kind != RequestKind.legacy else {
+            family("v2", ApplyTimes.legacyMethod(data), "\(ok)").observe(nanoseconds: took)
+            return took
+        }
+        let times = times(kind, ok)
+        times.apply.observe(nanoseconds: took)
+        if let asked { times.request.observe(nanoseconds: now &- asked) }
+        return took
+    }
+
+    private func times(_ kind: UInt32, _ ok: Bool) -> Times {
+        let isFrequent = kind < ApplyTimes.frequentKinds
+        let place = 2 * Int(kind) + (ok ? 1 : 0)
+        if isFrequent, let known = frequent[place] { return known }
+        let name = ApplyTimes.name(of: kind)
+        let times = (family("v3", name, "\(ok)"), requests(name, "\(ok)"))
+        if isFrequent { frequent[place] = times }
+        return times
+    }
+
+    /// The oldest requests of etcd still carry a member's name and the cluster's version.
+    private static func legacyMethod(_ data: Bytes) -> String {
+        var method = (try? Request(decoding: data.rawSpan))?.method ?? ""
+        if method.isEmpty, let entry = try? InternalRaftRequest(decoding: data.rawSpan), case .v2(let wrapped)? = entry.kind {
+            method = wrapped.method
+        }
+        return ["POST", "PUT", "DELETE", "QGET", "SYNC"].contains(method) ? method : "unknown"
+    }
+
+    static func name(of kind: UInt32) -> String { names[kind] ?? "unknown" }
+
+    private static let names: [UInt32: String] = [
+        RequestKind.range: "Range", RequestKind.put: "Put", RequestKind.deleteRange: "DeleteRange", RequestKind.txn: "Txn",
+        RequestKind.compaction: "Compaction", RequestKind.leaseGrant: "LeaseGrant", RequestKind.leaseRevoke: "LeaseRevoke",
+        RequestKind.alarm: "Alarm", RequestKind.leaseCheckpoint: "LeaseCheckpoint", RequestKind.authEnable: "AuthEnable",
+        RequestKind.authDisable: "AuthDisable", RequestKind.authenticate: "Authenticate", RequestKind.userAdd: "AuthUserAdd",
+        RequestKind.userDelete: "AuthUserDelete", RequestKind.userGet: "AuthUserGet",
+        RequestKind.userChangePassword: "AuthUserChangePassword", RequestKind.userGrantRole: "AuthUserGrantRole",
+        RequestKind.userRevokeRole: "AuthUserRevokeRole", RequestKind.userList: "AuthUserList",
+        RequestKind.roleList: "AuthRoleList", RequestKind.roleAdd: "AuthRoleAdd", RequestKind.roleDelete: "AuthRoleDelete",
+        RequestKind.roleGet: "AuthRoleGet", RequestKind.roleGrantPermission: "AuthRoleGrantPermission",
+        RequestKind.roleRevokePermission: "AuthRoleRevokePermission", RequestKind.clusterVersionSet: "ClusterVersionSet",
+        RequestKind.memberAttributesSet: "ClusterMemberAttrSet", RequestKind.downgradeInfoSet: "DowngradeInfoSet",
+    ]
+}

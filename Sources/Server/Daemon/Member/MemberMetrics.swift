@@ -1,0 +1,25 @@
+// Counters that the member updates as it works. They are plain numbers on the member's thread; the metrics page reads them.
+
+import Primitives
+
+package struct MemberMetrics {
+    package var applied: UInt64 = 0
+    package var proposalsFailed: UInt64 = 0
+    package var slowApplies: UInt64 = 0
+    package var leasesExpired: UInt64 = 0
+    package var leader = MemberID.none
+    package var leaderChanges: UInt64 = 0
+    package var readIndexesFailed: UInt64 = 0
+    package var slowReadIndexes: UInt64 = 0
+    package var defragmentsUnderWay = 0
+    package var lateHeartbeats: UInt64 = 0
+    /// How many writes got "too many requests", by where too much was waiting.
+    var refusedWrites: [Backlog: UInt64] = [:]
+    /// How many messages with entries from the leader were ignored because too many were waiting.
+    var refusedAppends: UInt64 = 0
+    var storeCheckedBytes: UInt64 = 0
+    /// In seconds since 1970; 0 when the whole store was not read since the start.
+    var storeCheckedAt: UInt64 = 0
+    /// In seconds since 1970; 0 when there was no compaction since the start.
+    package var lastCompaction: Int64 = 0
+}

@@ -1,0 +1,70 @@
+// Protects the member from more work than it can do. Waiting work takes memory, so it is bounded. Above the limit, writers are
+// refused as in etcd ("too many requests"), and a follower accepts no more entries until it has caught up; its leader then sends
+// them again.
+
+import GRPC
+import Linux
+import Primitives
+import Raft
+
+enum Backlog: String, CaseIterable {
+    /// Writes whose result somebody is waiting for.
+    case outcomes
+    /// Bytes that are not in the log yet.
+    case log
+    /// Changes that are not in the store yet.
+    case store
+    /// Entries that are not applied yet.
+    case entries
+
+    static let outcomesMax = 50_000
+    static let entriesMax: LogIndex = 5_000
+    static let entryBytesMax = 256 << 20
+
+    fileprivate var explanation: String {
+        switch self {
+        case .outcomes: "too many writes wait for their result; check that enough other members run"
+        case .log: "the disk of the log is too slow for the writes; see etcd_disk_wal_fsync_duration_seconds"
+        case .store: "the disk of the store is too slow for the writes; see etcd_disk_backend_commit_duration_seconds"
+        case .entries: "entries are committed faster than they are applied"
+        }
+    }
+}
+
+extension ReplicaServer {
+    /// Where too much is waiting; nil while all is well. Checked at each write.
+    var backlog: Backlog? {
+        if waiters.count > Backlog.outcomesMax { return .outcomes }
+        if log.isBacklogged { return .log }
+        if store.isBacklogged { return .store }
+        if raft.log.committed > state.appliedIndex + Backlog.entriesMax || raft.log.waitingBytes > Backlog.entryBytesMax { return .entries }
+        return nil
+    }
+
+    func refuse(_ reply: Reply, _ backlog: Backlog) {
+        metrics.refusedWrites[backlog, default: 0] += 1
+        warnOf(backlog)
+        respond(reply, .failure(EtcdError.tooManyRequests))
+    }
+
+    /// Whether to ignore entries from the leader for now. It will send them again.
+    func takesNoMore(_ message: Message) -> Bool {
+        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > Backlog.entryBytesMax else { return false }
+        metrics.refusedAppends += 1
+        warnOf(store.isBacklogged ? .store : .entries)
+        return true
+    }
+
+    /// Warns at most once in ten seconds, because the cause stays the same.
+    private func warnOf(_ backlog: Backlog) {
+        guard backlogTold == 0 || loop.now &- backlogTold > 10_000_000_000 else { return }
+        backlogTold = loop.now
+        warn(
+            "writes are refused because too much is waiting",
+            [
+                ("waits-for", backlog.rawValue), ("reason", backlog.explanation), ("outcomes", "\(waiters.count)"),
+                ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),
+                ("refused-so-far", "\(metrics.refusedWrites.values.reduce(0, +))"),
+            ])
+    }
+}

@@ -1,0 +1,56 @@
+// Members of other releases may read this member's log: those that receive its entries, and a program that takes over its data
+// directory. Entries that they cannot read must be covered by a .snap file, and new members must receive a store instead.
+//
+//     a legacy entry, once no member of 3.4 is left   ends a member of 3.7 that finds it
+//     everything, when the cluster version falls      may say what the lower release does not know
+
+import Compatibility
+import Primitives
+import Raft
+import StateMachine
+
+extension ReplicaServer {
+    /// The entry that the next .snap file must cover soon; 0 when there is none.
+    var snapshotNeeded: LogIndex { max(snapshotNeededAt, isFreeOfOldest ? legacyIndex : 0) }
+
+    /// Whether the cluster has no 3.4 members and cannot get any.
+    private var isFreeOfOldest: Bool { state.membership.version?.knowsMembershipRequests ?? false }
+
+    func versionChanged(to version: ClusterVersion, from former: ClusterVersion?, at index: LogIndex) {
+        report(
+            former == nil ? "set initial cluster version" : "updated cluster version",
+            (former.map { [("from", $0.short)] } ?? []) + [(former == nil ? "cluster-version" : "to", version.short)])
+        if version.storageVersion != former?.storageVersion {
+            report("updated storage version", [("new-storage-version", "\(version.storageVersion ?? Level.v3_5.version)")])
+        }
+        if let former, version < former {
+            report("Cluster version downgrade detected, forcing snapshot", [])
+            snapshotNeededAt = index
+        }
+        onVersionChanged()
+    }
+
+    /// Called at every heartbeat. Checks whether the snapshot that a lower release needs is on the disk.
+    func noteDowngrade() {
+        guard snapshotNeededAt > 0, snapshots.lastIndex >= snapshotNeededAt else { return }
+        snapshotNeededAt = 0
+        let downgrade = state.membership.downgrade
+        guard downgrade.isEnabled else { return }
+        report(
+            "The server is ready to downgrade",
+            [("target-version", downgrade.target), ("server-version", serverVersion)])
+    }
+
+    /// Called at every heartbeat. A leader that still has such an entry in memory would send it to a new member. Present followers
+    /// already have it, so none of them needs a store because of this.
+    func forgetLegacyEntries() {
+        guard legacyIndex >= raft.firstIndex, isFreeOfOldest, !keepsLog, legacyIndex <= min(storedIndex, raft.appliedIndex),
+            raft.peerStatus.allSatisfy({ $0.match >= legacyIndex || !$0.isRecentlyActive })
+        else { return }
+        raft.compact(to: legacyIndex)
+    }
+}
+
+extension Entry {
+    var isLegacy: Bool { kind == .normal && (data.map { LegacyEntry.isOne($0.rawSpan) } ?? false) }
+}

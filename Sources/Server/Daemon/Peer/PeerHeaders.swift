@@ -1,0 +1,91 @@
+// The headers that members put on every request to each other, and the check of them: the sender, its cluster, and its version.
+
+import Compatibility
+import Formats
+import HTTP1
+import Primitives
+import StateMachine
+
+struct PeerHeaders {
+    enum Name {
+        static let cluster = "X-Etcd-Cluster-Id"
+        static let from = "X-Server-From"
+        static let to = "X-Raft-To"
+        static let version = "X-Server-Version"
+        static let minimum = "X-Min-Cluster-Version"
+        static let urls = "X-Peerurls"
+        /// Only Covey sends this header: `BoltTree.text` of the image that follows.
+        static let trees = "X-Covey-Image-Trees"
+    }
+
+    /// The oldest version that may be in one cluster with this server. A member that sends no version is older than that.
+    static let minimumVersion = ClusterVersion(3, 0)
+    private static let absent = ClusterVersion(2, 0)
+
+    let identity: LogIdentity
+    let versionText: String
+    private let version: ClusterVersion
+    private let urls: String
+
+    init(_ identity: LogIdentity, version text: String, urls: [String]) {
+        guard let version = ClusterVersion(text) else { unreachable("server version \(text)") }
+        self.identity = identity
+        versionText = text
+        self.version = version
+        self.urls = urls.joined(separator: ",")
+    }
+
+    /// The headers of every request to another member's raft paths.
+    var outgoing: HTTPFields {
+        var fields: HTTPFields = [
+            .init(Name.cluster, "\(identity.cluster)"), .init(Name.from, "\(identity.member)"),
+            .init(Name.version, versionText), .init(Name.minimum, "\(PeerHeaders.minimumVersion)"),
+        ]
+        if !urls.isEmpty { fields.append(Name.urls, urls) }
+        return fields
+    }
+
+    enum Verdict: Equatable {
+        case good
+        /// Answer with status 412 and this text.
+        case refused(String)
+        /// Close the connection without an answer.
+        case cut
+    }
+
+    static let incompatible = "incompatible version"
+    static let otherCluster = "cluster ID mismatch"
+
+    func check(_ request: HTTPRequest) -> Verdict {
+        guard let server = Self.version(request.header("x-server-version")),
+            let minimum = Self.version(request.header("x-min-cluster-version"))
+        else { return .cut }
+        if server.release < PeerHeaders.minimumVersion || minimum.release > version.release {
+            return .refused(PeerHeaders.incompatible)
+        }
+        if request.header("x-etcd-cluster-id") != "\(identity.cluster)" { return .refused(PeerHeaders.otherCluster) }
+        return .good
+    }
+
+    /// Nil when the text is not a version.
+    private static func version(_ text: String?) -> ClusterVersion? {
+        guard let text else { return absent }
+        return ClusterVersion(text)
+    }
+
+    /// The server's version according to a stream's answer; nil when it has no version, or is too old for streams.
+    static func streamVersion(_ fields: HTTPFields) -> ClusterVersion? {
+        guard let version = version(fields[Name.version]), version >= ClusterVersion(2, 1) else { return nil }
+        return version
+    }
+
+    /// The sender of a request and the URLs at which it can be reached; nil when the headers are missing or invalid.
+    static func sender(_ request: HTTPRequest) -> (id: MemberID, urls: [String])? {
+        guard let id = request.header("x-server-from").flatMap({ MemberID(hexadecimal: $0) }), id != .none,
+            let text = request.header("x-peerurls")
+        else { return nil }
+        let urls = text.split(separator: ",").map(String.init)
+        guard !urls.isEmpty, urls.allSatisfy({ PeerURL.origin($0) != nil }) else { return nil }
+        return (id, urls)
+    }
+}

@@ -1,0 +1,109 @@
+// The functions that the transport between members needs from its member. They are all called on the loop's thread, and never from
+// inside a call that the member makes to the transport.
+
+import Formats
+import Primitives
+import Raft
+
+package protocol PeerTransportOwner: AnyObject {
+    /// Called for a message that another member sent over a stream or a POST. It is complete, well-formed, addressed to this
+    /// member, and not from a removed member. Its sender need not be in the current configuration.
+    func received(_ message: Message)
+
+    /// Called for a snapshot whose database is complete and synced. The owner must rename or remove the database.
+    func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase)
+
+    /// Messages to this member were lost. Anything sent but not acknowledged may not have arrived.
+    func unreachable(_ id: MemberID)
+
+    /// The member's connections broke, and its host refuses new ones: its process is gone.
+    func gone(_ id: MemberID)
+
+    /// Called when `sendSnapshot` has ended. `ok`: the member has accepted the snapshot, but may not have restored it yet.
+    func snapshotSent(to id: MemberID, ok: Bool)
+
+    /// Whether this was once a member and was removed. Its requests are answered with 410 or 403, which stops it for good.
+    func isRemoved(_ id: MemberID) -> Bool
+
+    /// Called when another member says that this one was removed (410, 403). The server must stop and not come back with its data.
+    func selfRemoved(_ reason: String)
+
+    /// Called for a page of the peer port, whose method, path and cluster id are checked already. Must be answered once, now or
+    /// later.
+    func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void)
+}
+
+/// Pages of the peer port whose content comes from the member. Paths and formats are etcd's.
+package enum PeerPage: Equatable, Sendable {
+    /// GET /members: the members as a line of JSON, sorted by id. The list must not be empty with status 200.
+    case members
+    /// GET /version: `{"etcdserver":"3.5.21","etcdcluster":"3.5.0"}`.
+    case version
+    /// GET /downgrade/enabled: `true` or `false`, after a linearizable read.
+    case downgradeEnabled
+    /// POST /members/promote/ID: the same list as `members`, or 404 or 412 with the texts of the protocol.
+    case promote(MemberID)
+    /// GET /members/hashkv: the body is `{"revision":N}`.
+    case hashKV(body: Bytes)
+    /// POST /leases: a LeaseKeepAliveRequest.
+    case leaseKeepAlive(body: Bytes)
+    /// POST /leases/internal: a LeaseInternalRequest, which is never empty.
+    case leaseTimeToLive(body: Bytes)
+    /// POST /covey/promise: only known to Covey; see `Remembrance`.
+    case promise(body: Bytes)
+    /// POST /covey/revisions and /covey/store: the same; see `Member+Mending`.
+    case revisions(body: Bytes)
+    case store(body: Bytes)
+}
+
+package struct PeerPageAnswer: Equatable, Sendable {
+    package var status: Int
+    package var contentType: String
+    package var body: Bytes
+
+    package init(_ status: Int = 200, contentType: String, body: Bytes) {
+        self.status = status
+        self.contentType = contentType
+        self.body = body
+    }
+
+    package static func json(_ text: String) -> PeerPageAnswer {
+        PeerPageAnswer(contentType: "application/json", body: Bytes(text.utf8))
+    }
+
+    /// A single line, to which a line break is added. Other members compare these texts.
+    package static func error(_ status: Int, _ text: String) -> PeerPageAnswer {
+        PeerPageAnswer(status, contentType: PeerPageAnswer.errorType, body: Bytes((text + "\n").utf8))
+    }
+
+    static let errorType = "text/plain; charset=utf-8"
+}
+
+/// The database that arrived with a snapshot.
+package enum ReceivedDatabase: Equatable, Sendable {
+    /// A bbolt file without a digest.
+    case image(path: String)
+    /// A store that was built while the image arrived.
+    case store(folder: String)
+
+    package var path: String {
+        switch self {
+        case .image(let path): path
+        case .store(let folder): folder
+        }
+    }
+}
+
+/// The database to send with a snapshot. One of the transport's threads reads it, one call at a time; the loop never does.
+package protocol DatabaseSource: AnyObject, Sendable {
+    /// The size of the image without a digest, in bytes.
+    var byteCount: Int { get }
+    /// Returns at least one and at most `bytesMax` bytes; nil at the end.
+    func next(_ bytesMax: Int) throws -> Bytes?
+    /// Where each bucket is in the image. With this a member can build its store while the image arrives.
+    var trees: [BoltTree]? { get }
+}
+
+extension DatabaseSource {
+    package var trees: [BoltTree]? { nil }
+}

@@ -1,0 +1,167 @@
+// Sends one snapshot to a member: the message, then the database, as the body of one POST. Another thread reads the database a few
+// pieces ahead of the socket, so its size costs neither memory nor time on the loop.
+
+import Formats
+import HTTP1
+import Linux
+import Primitives
+import Raft
+import RaftWire
+import Transport
+
+final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
+    static let pieceBytes = 256 << 10
+    static let piecesAhead = 8
+    /// Before the member answers, it has to sync the file, which may be large.
+    static let silenceMax: UInt64 = 300_000_000_000
+    /// How long the member may go without reading anything. Meanwhile the store has to keep an old state, and grows.
+    static let patience: UInt64 = 60_000_000_000
+
+    private unowned let peer: Peer
+    /// Nil once all of it was read, so that the store can reuse its pages.
+    private var database: (any DatabaseSource)?
+    private var prefix: Bytes
+    private let origin: HTTPOrigin
+    private var call: HTTP1ClientCall?
+    private var pieces = Deque<Bytes>()
+    private var isReading = false
+    private var isComplete = false
+    private var isBroken = false
+    private var rest: Int
+    private var status = 0
+    private var text: Bytes = []
+    private let startedAt: UInt64
+    private var lastTaken: UInt64
+
+    init(_ peer: Peer, _ message: Message, _ database: any DatabaseSource, _ origin: HTTPOrigin) {
+        self.peer = peer
+        self.database = database
+        self.origin = origin
+        rest = database.byteCount
+        startedAt = peer.transport.loop.now
+        lastTaken = startedAt
+        prefix = []
+        MessageStreamEncoder.append(message, to: &prefix)
+    }
+
+    func start() {
+        var fields = peer.transport.headers.outgoing
+        fields.append("Content-Type", "application/octet-stream")
+        if let trees = database?.trees { fields.append(PeerHeaders.Name.trees, BoltTree.text(trees)) }
+        var request = HTTP1ClientRequest("POST", "/raft/snapshot", fields: fields, body: .source(self))
+        request.usesPool = false
+        request.silenceTimeout = SnapshotSender.silenceMax
+        peer.counters?.snapshotSends.underWay.add(1)
+        call = peer.transport.client.send(request, to: origin, self)
+        read()
+        watch()
+    }
+
+    private func watch() {
+        peer.transport.loop.schedule(after: SnapshotSender.patience / 4) { [weak self] in
+            guard let self, let call, database != nil else { return }
+            guard !pieces.isEmpty, peer.transport.loop.now &- lastTaken > SnapshotSender.patience else { return watch() }
+            call.cancel()
+            isBroken = true
+            database = nil
+            finish("POST /raft/snapshot: the member took nothing for \(SnapshotSender.patience / 1_000_000_000) s")
+        }
+    }
+
+    func stop() {
+        call?.cancel()
+        call = nil
+        isBroken = true
+        database = nil
+        peer.counters?.snapshotSends.underWay.add(-1)
+    }
+
+    // MARK: The body
+
+    func produce(into output: inout Bytes) -> HTTP1BodyProgress {
+        if isBroken { return .failed }
+        lastTaken = peer.transport.loop.now
+        if !prefix.isEmpty {
+            output.append(contentsOf: prefix)
+            prefix = []
+            return rest == 0 && isComplete ? .end : .more
+        }
+        if pieces.isEmpty { return isComplete ? .end : .wait }
+        let piece = pieces.removeFirst()
+        output.append(contentsOf: piece)
+        peer.counters?.sentBytes.increment(by: piece.count)
+        read()
+        return pieces.isEmpty && isComplete ? .end : .more
+    }
+
+    /// Requests more pieces when few are left.
+    private func read() {
+        guard !isReading, !isComplete, !isBroken, pieces.count <= SnapshotSender.piecesAhead / 2, let database else { return }
+        isReading = true
+        let count = SnapshotSender.piecesAhead / 2
+        peer.transport.scans.run(peer.transport.loop, { SnapshotSender.take(database, count) }) { [weak self] in
+            self?.arrived($0)
+        }
+    }
+
+    private static func take(_ database: any DatabaseSource, _ count: Int) -> Result<[Bytes], PeerFailure> {
+        var pieces: [Bytes] = []
+        do {
+            while pieces.count < count, let piece = try database.next(pieceBytes) { pieces.append(piece) }
+        } catch { return .failure(PeerFailure(description: "\(error)")) }
+        return .success(pieces)
+    }
+
+    private func arrived(_ result: Result<[Bytes], PeerFailure>) {
+        isReading = false
+        guard call != nil else { return }
+        switch result {
+        case .failure(let error): problem = "reading the database: \(error)"
+        case .success(let new):
+            for piece in new {
+                rest -= piece.count
+                pieces.append(piece)
+            }
+            // The other side would take a body of the wrong length for a whole database.
+            if new.isEmpty {
+                isComplete = true
+                database = nil
+            }
+            if rest < 0 || (isComplete && rest > 0) { problem = "the database is not as long as it said" }
+        }
+        if problem != nil { isBroken = true }
+        call?.bodyReady()
+    }
+
+    private var problem: String?
+
+    // MARK: The answer
+
+    func head(_ head: HTTPResponseHead) { status = head.status }
+    func body(_ bytes: RawSpan) { if text.count < 4096 { text.append(bytes) } }
+
+    func ended() {
+        let line = String(decoding: text.prefix { $0 != 0x0a }, as: UTF8.self)
+        finish(status == 204 ? nil : "POST /raft/snapshot: \(status) \(line)", removed: status == 403)
+    }
+
+    func failed(_ error: HTTPClientError) { finish(problem ?? "POST /raft/snapshot: \(error)") }
+
+    private func finish(_ problem: String?, removed: Bool = false) {
+        guard call != nil else { return }
+        call = nil
+        database = nil
+        if let counters = peer.counters?.snapshotSends {
+            counters.underWay.add(-1)
+            if problem == nil {
+                counters.successes.increment()
+                counters.duration.observe(nanoseconds: peer.transport.loop.now - startedAt)
+            } else {
+                counters.failures.increment()
+            }
+        }
+        if removed { peer.transport.removedByOthers(peer.id, problem ?? "") }
+        if problem != nil { peer.urls.failed(origin) }
+        peer.snapshotFinished(problem)
+    }
+}

@@ -1,0 +1,73 @@
+// Our end of a stream that a member opened with us. Messages for it go into the answer to its GET, which never ends.
+//
+// Each message is encoded once, straight into the connection's buffer as a chunk. All messages of one turn leave in one write.
+
+import Primitives
+import Raft
+import RaftWire
+import Transport
+
+enum StreamKind: String, CaseIterable {
+    case append = "msgapp"
+    case message = "message"
+}
+
+final class StreamWriter: CallObserver {
+    /// How many bytes may wait for a member that reads slowly. More are dropped, and consensus is told, so that it starts to probe
+    /// again.
+    static let queueBytesMax = 64 << 20
+
+    let kind: StreamKind
+    let call: Call
+    private let server: GRPCServer
+    private var encoder = AppendStreamEncoder()
+    private let closed: (StreamWriter) -> Void
+
+    /// `closed` is called when the member closes the stream, but not after `close`.
+    init(_ kind: StreamKind, _ call: Call, _ server: GRPCServer, closed: @escaping (StreamWriter) -> Void) {
+        self.kind = kind
+        self.call = call
+        self.server = server
+        self.closed = closed
+        server.observe(call, self)
+    }
+
+    enum Outcome: Equatable {
+        case sent(bytes: Int)
+        case full
+        case gone
+    }
+
+    func send(_ message: Message) -> Outcome {
+        guard server.isOpen(call) else { return .gone }
+        guard server.queuedBytes(call) < StreamWriter.queueBytesMax else { return .full }
+        var bytes = 0
+        server.sendPiece(call) { output in
+            let start = output.count
+            switch kind {
+            case .append: encoder.append(message, to: &output)
+            case .message: MessageStreamEncoder.append(message, to: &output)
+            }
+            bytes = output.count - start
+        }
+        return .sent(bytes: bytes)
+    }
+
+    /// A member that receives nothing for five seconds takes this one for dead.
+    func sendLinkHeartbeat() {
+        // Queued messages serve the same purpose.
+        guard server.isOpen(call), server.queuedBytes(call) == 0 else { return }
+        server.sendPiece(call) { output in
+            switch kind {
+            case .append: AppendStreamEncoder.appendLinkHeartbeat(to: &output)
+            case .message: MessageStreamEncoder.appendLinkHeartbeat(to: &output)
+            }
+        }
+    }
+
+    func flush() { server.flush(call) }
+
+    func close() { server.abort(call) }
+
+    func cancelled(_ call: Call) { closed(self) }
+}

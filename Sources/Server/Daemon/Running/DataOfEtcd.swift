@@ -1,0 +1,55 @@
+// --import-etcd-data converts etcd's data directory before it is opened. The conversion belongs to the tools (`covey util import`);
+// the program that contains both passes it to the server as a function.
+
+import Compatibility
+import Formats
+import Linux
+import StateMachine
+import Telemetry
+
+/// Converts a data directory when `isWanted`. Otherwise it only cleans up after a conversion that was interrupted. Returns nil, or
+/// why the server cannot start. Before anything changes it asks `objection` whether the server must not run on this data.
+package typealias DataTakeOver = (
+    _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (LogIdentity, Membership) -> String?,
+    _ report: (String, [(String, String)]) -> Void
+) -> String?
+
+struct DataOfEtcd {
+    private let configuration: ServerConfiguration
+    private let owner: DataOwner
+    private let logger: Logger
+
+    init(_ configuration: ServerConfiguration, _ owner: DataOwner, _ logger: Logger) {
+        self.configuration = configuration
+        self.owner = owner
+        self.logger = logger
+    }
+
+    /// Nil when the data directory can be opened. `isForGood`: another attempt would fail in the same way.
+    func takeOver(by way: DataTakeOver) -> (reason: String, isForGood: Bool)? {
+        var isForGood = false
+        func ask() -> String? {
+            way(
+                configuration.dataDirectory, configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
+                configuration.importsEtcdData,
+                { identity, members in
+                    let objection = objection(identity, members)
+                    isForGood = objection != nil
+                    return objection
+                }
+            ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }
+        }
+        // The whole data has to be read and written, which may take minutes.
+        let reason = configuration.importsEtcdData ? Process.endedBySignals(ask) : ask()
+        return reason.map { ($0, isForGood) }
+    }
+
+    /// The same objection that a start makes to our own data.
+    private func objection(_ identity: LogIdentity, _ members: Membership) -> String? {
+        let own = (configuration.level ?? .newest).version
+        if let cluster = members.version, cluster.release > own.release {
+            return "\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: own))"
+        }
+        return owner.objection(identity, members)
+    }
+}

@@ -1,0 +1,27 @@
+// GODEBUG=http2debug=2 makes etcd print the headers of every request that arrives over HTTP/2. People use that to see what a proxy
+// made of them, so it does the same here, in the same form. The values of secrets are left out.
+
+import CLI
+import HTTP2
+import Transport
+
+enum HeaderTrace {
+    private static let secrets = ["authorization", "token", "cookie"]
+
+    static func begin(on server: GRPCServer) {
+        guard isWanted(Process.variable("GODEBUG") ?? "") else { return }
+        server.observeHead = { ServerProgram.complain(text($0)) }
+    }
+
+    static func isWanted(_ settings: String) -> Bool { settings.split(separator: ",").contains("http2debug=2") }
+
+    static func text(_ head: FieldList) -> String {
+        var lines: [String] = []
+        head.forEach { name, value in
+            let name = String(decoding: name, as: UTF8.self)
+            let shown = secrets.contains(name) ? "(a secret)" : GoText.quote(Array(value))
+            lines.append("http2: decoded hpack field header field \(GoText.quote(name)) = \(shown)")
+        }
+        return lines.joined(separator: "\n")
+    }
+}

@@ -1,0 +1,149 @@
+// `covey server`, from its command line to its exit code: 0 for a normal end, 1 when it could not start or must not go on, 2 for
+// invalid flags, 78 when only a person can make it start (systemd then does not try again). After a signal, the process ends by
+// that signal.
+
+import CLI
+import Glibc
+import Linux
+import Primitives
+import Telemetry
+
+/// From sysexits.h.
+enum ExitCode {
+    static let configuration: Int32 = 78
+}
+
+package enum ServerProgram {
+    /// The options, for manual pages and completion.
+    package static var options: [Option] { ServerOptions.all }
+    package static func manual(_ name: String) -> String { ServerCommandLine.manual(name) }
+
+    package static func run(_ words: [String], calledAs program: String, takeOver: @escaping DataTakeOver) -> Int32 {
+        if let code = check(words, calledAs: program) { return code }
+        let outcome = ServerCommandLine.read(
+            words, program: program, environment: EnvironmentVariables(lines: Process.environment()), file: Process.read)
+        switch outcome {
+        case .print(let text):
+            Process.write(text, to: STDOUT_FILENO)
+            return 0
+        case .usageError(let text):
+            Process.write(text, to: STDERR_FILENO)
+            return 2
+        case .plainError(let text):
+            Process.write(text + "\n", to: STDERR_FILENO)
+            return 1
+        case .refused(let notices):
+            let logger = (try? LogSettings().open()) ?? .silent
+            for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
+            return 1
+        case .other("gateway", let words): return GatewayCommand.run(["gateway"] + words, calledAs: program)
+        case .other("grpc-proxy", let words): return GRPCProxyCommand.run(["grpc-proxy"] + words, calledAs: program)
+        case .other(let name, _):
+            complain(
+                "covey: \"\(name)\" is not part of this server; let clients connect to the members, "
+                    + "or through `gateway start`, which passes connections on as they are")
+            return 1
+        case .start(let configuration, _, let notices):
+            return start(configuration, notices, takeOver)
+        }
+    }
+
+    /// `--check-config` is for somebody who is about to start this program with another program's configuration. Nil without that
+    /// flag. Unlike at a start, a setting without meaning here counts as an error.
+    private static func check(_ words: [String], calledAs program: String) -> Int32? {
+        guard words.contains(where: asksForCheck) else { return nil }
+        var unknown: [String] = []
+        let outcome = ServerCommandLine.read(
+            words.filter { !asksForCheck($0) }, program: program, environment: EnvironmentVariables(lines: Process.environment()),
+            file: { path in
+                let result = Process.read(path)
+                // If the file cannot be read at all, the parser refuses it below.
+                if case .success(let bytes) = result { unknown = (try? ConfigurationFile.load(bytes))?.unknownKeys ?? [] }
+                return result
+            })
+        if let first = unknown.first {
+            Process.write("there is no setting \(first)\n", to: STDOUT_FILENO)
+            return 1
+        }
+        // Always printed on standard output, because it is the result of the command.
+        let reason = reason(outcome)
+        Process.write((reason ?? "the configuration is good") + "\n", to: STDOUT_FILENO)
+        return reason == nil ? 0 : 1
+    }
+
+    private static func asksForCheck(_ word: String) -> Bool {
+        let (flag, text) = ("check-config", word.drop { $0 == "-" })
+        return word.hasPrefix("-") && (text == flag || text == flag + "=true")
+    }
+
+    /// Why a server would not start with this configuration file, including unknown settings; nil when the file is good.
+    package static func refusal(ofFile bytes: [UInt8]) -> String? {
+        // If the file cannot be parsed at all, it is refused below with the reason.
+        if let unknown = (try? ConfigurationFile.load(bytes))?.unknownKeys.first { return "there is no setting \(unknown)" }
+        let none = EnvironmentVariables(lines: [])
+        return reason(
+            ServerCommandLine.read(
+                ["--config-file=server.yaml"], program: "covey server", environment: none, file: { _ in .success(bytes) }))
+    }
+
+    private static func reason(_ outcome: ServerCommandLine.Outcome) -> String? {
+        switch outcome {
+        case .start, .print, .other: return nil
+        case .usageError(let text), .plainError(let text): return text
+        case .refused(let notices):
+            guard let last = notices.last, case .text(let reason)? = last.fields.first(where: { $0.name == "error" })?.value else {
+                return notices.last?.message ?? "it is refused"
+            }
+            return reason
+        }
+    }
+
+    /// Writes a line to stderr.
+    package static func complain(_ text: String) { Process.write(text + "\n", to: STDERR_FILENO) }
+
+    private static func start(
+        _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.Notice], _ takeOver: @escaping DataTakeOver
+    ) -> Int32 {
+        let logger: Logger
+        do throws(SystemError) { logger = try configuration.log.open() } catch {
+            Process.write("cannot open the log: \(error)\n", to: STDERR_FILENO)
+            return 1
+        }
+        defer { logger.finish() }
+        for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
+        do throws(ConfigurationError) { try configuration.verifyStart() } catch {
+            logger.warn("failed to start etcd", ["error": .error(error)])
+            logger.log(.fatal, "discovery failed", list: [("error", .error(error))])
+            return 1
+        }
+        if let side = configuration.sideWithoutValidity {
+            let error = "selfSignedCertValidity is invalid,it should be greater than 0"
+            logger.warn("cannot generate cert", ["error": .text(error)])
+            logger.log(.fatal, "failed to get \(side) self-signed certs", list: [("error", .text(error))])
+            return 1
+        }
+        do throws(FailpointSyntax) {
+            if let text = Process.variable("COVEY_FAILPOINTS") { try Failpoint.arm(text) }
+        } catch {
+            logger.error("failed to start", ["error": .text("COVEY_FAILPOINTS: \(error)")])
+            return 1
+        }
+        let loop: EventLoop
+        do throws(SystemError) { loop = try EventLoop() } catch {
+            logger.error("failed to start", ["error": .error(error)])
+            return 1
+        }
+        let running = RunningServer(configuration, loop, logger, arguments: CommandLine.arguments, takeOver: takeOver)
+        guard running.start() else { return max(1, running.exitCode) }
+        loop.run()
+        if running.storeCare.beginsAnew {
+            logger.finish()
+            DamagedStore.beginAnew()
+        }
+        if let signal = running.endedBySignal, getpid() != 1 {
+            logger.finish()
+            Process.endBy(signal)
+        }
+        return running.exitCode
+    }
+}

@@ -1,0 +1,66 @@
+// A unary call that is traced. Its span has one for the work, and that one has the parts the answer waited for: on a change the turn
+// it was asked in, this member's disk, the majority of the others, and applying; on a read the agreement of the others.
+
+import GRPC
+import Linux
+import Primitives
+
+final class TracedCall: ToldCall {
+    private let tracer: Tracer
+    private unowned let member: ReplicaServer
+    private var span: TraceSpan
+    private var work: TraceSpan?
+    private let asksOthers: Bool
+
+    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedWork?, _ reply: Reply) {
+        self.tracer = tracer
+        self.member = member
+        self.span = span
+        asksOthers = work?.asksOthers ?? false
+        if let work {
+            self.work = tracer.part(work.name, of: span, from: span.start)
+            self.work?.attributes = work.attributes
+        }
+        super.init(reply)
+    }
+
+    private func note(_ name: String, _ start: UInt64, _ end: UInt64) {
+        guard end > start else { return }
+        tracer.finish(tracer.part(name, of: work ?? span, from: start, to: end))
+    }
+
+    override func reading() { if asksOthers, !member.readsAtOnce { note("agreement", span.start, Linux.Clock.monotonic()) } }
+
+    override func applied(hasChanges: Bool) {
+        let now = Linux.Clock.monotonic()
+        let committed = max(member.loop.now, span.start, member.lastSync.ended)
+        if let disk = member.written(since: span.start) {
+            note("queue", span.start, disk.begin)
+            note("log", disk.begin, disk.end)
+            note("majority", disk.end, committed)
+        } else {
+            note("majority", span.start, committed)
+        }
+        note("apply", committed, now)
+    }
+
+    override func end(answerBytes: Int, _ failure: GRPCStatus?) {
+        let now = Linux.Clock.monotonic()
+        if var work {
+            work.end = now
+            work.failure = failure?.message
+            tracer.finish(work)
+        }
+        span.end = now
+        span.note(failure ?? .ok)
+        tracer.finish(span)
+    }
+}
+
+extension TraceSpan {
+    /// How the call ended.
+    mutating func note(_ status: GRPCStatus) {
+        attributes.append(("rpc.response.status_code", .text(status.codeInTraces)))
+        if status.isFaultOfServer { failure = status.message }
+    }
+}

@@ -1,0 +1,201 @@
+// A member without its disk, network and clock: raft, the state machine, and the code that connects them. The server runs it with
+// threads and sockets, the simulator with simulated time and faults. What the simulator proves is therefore the code that runs in
+// production.
+//
+//     propose, step, tick, read          what came in since the last turn
+//              |
+//              v
+//          next() -> Action              the shell does each before it asks for the next one; it may die between any two
+//              |
+//              v
+//     apply(entry) -> answer, effect     and `applied(through:)` when the last one is done: reads that may be answered now
+//     takeBatch -> batchCommitted        what was applied reaches the store in batches, always behind the log
+//
+// The shell does the rest: it syncs the disk, answers those who wait, logs and measures.
+//
+// It is a class because its parts are used at the same time: raft accepts entries from others while a long one is being applied.
+
+import GRPC
+import MVCC
+import Primitives
+import Raft
+import StateMachine
+
+package final class MemberCore {
+    /// The actions of a turn, in the order in which they happen.
+    package enum Action {
+        /// Since which term this member has neither voted nor campaigned; nil when it does both. Must be stored before anything
+        /// else is written.
+        case noteSilence(Term?)
+        /// Call `leadershipChanged`.
+        case followLeader(SoftState)
+        /// The history continues from this snapshot, whose store was received with it: mark it in the log, and `install` the store.
+        case accept(Snapshot)
+        /// Write these to the log in this order. The hard state must not name a commit index without its entries, even after an
+        /// incomplete write.
+        case write([Entry], HardState?)
+        /// Send these without waiting for the next sync. The leader's disk works in parallel with those of its followers.
+        case send([Message])
+        /// Sync the log, and then call `raft.persisted(through:)`.
+        case sync(WriteTicket)
+        case apply([Entry])
+        /// These reads can be answered when this index is applied.
+        case confirm([ReadState])
+    }
+
+    private enum Stage: UInt8 { case gather, silence, leader, snapshot, write, send, sync, apply, reads }
+
+    package var raft: RaftNode
+    package private(set) var state: StateMachine
+    package var proposals = WaitingProposals()
+    package var reads = PendingReads()
+    package var batches: StoredBatches
+    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
+    /// leases.
+    package private(set) var leadsForSure = false
+
+    private var stage = Stage.gather
+    private var work = Ready()
+    private var silentAfter: Term?
+
+    /// `silentAfter`: the term that was stored on the disk.
+    package init(_ raft: consuming RaftNode, _ state: StateMachine, silentAfter: Term?) {
+        self.raft = raft
+        self.state = state
+        self.silentAfter = silentAfter
+        batches = StoredBatches(storedIndex: state.appliedIndex)
+        state.raftTerm = self.raft.term
+    }
+
+    // MARK: The turn
+
+    /// Returns what has to be done next; nil when there is nothing left.
+    package func next() -> Action? {
+        while true {
+            switch stage {
+            case .gather:
+                guard raft.hasReady else { return nil }
+                work = raft.ready()
+                stage = .silence
+            case .silence:
+                stage = .leader
+                if raft.silentAfter != silentAfter {
+                    silentAfter = raft.silentAfter
+                    return .noteSilence(silentAfter)
+                }
+            case .leader:
+                stage = .snapshot
+                if let leader = work.softState { return .followLeader(leader) }
+            case .snapshot:
+                stage = .write
+                if let snapshot = work.snapshot { return .accept(snapshot) }
+            case .write:
+                stage = .send
+                if !work.entries.isEmpty || work.hardState != nil { return .write(work.entries, work.hardState) }
+            case .send:
+                stage = .sync
+                if !work.messages.isEmpty { return .send(work.messages) }
+            case .sync:
+                stage = .apply
+                if let ticket = work.ticket { return .sync(ticket) }
+            case .apply:
+                stage = .reads
+                if !work.committed.isEmpty { return .apply(work.committed) }
+            case .reads:
+                stage = .gather
+                let confirmed = work.readStates
+                // Releases the memory of everything that was returned.
+                work = Ready()
+                if !confirmed.isEmpty { return .confirm(confirmed) }
+            }
+        }
+    }
+
+    // MARK: Leadership
+
+    /// Returns true when this member has just stopped leading.
+    package func leadershipChanged(_ now: SoftState) -> Bool {
+        state.raftTerm = raft.term
+        guard now.role != .leader else { return false }
+        let hasStopped = leadsForSure
+        leadsForSure = false
+        state.lessor.demote()
+        return hasStopped
+    }
+
+    /// Whether reads can be answered at once, because the applied state includes everything that was acknowledged. A single voter
+    /// acknowledges nothing before it is applied. A voter that is being added may do so as soon as it has applied its own addition.
+    package var readsAtOnce: Bool { leadsForSure && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
+
+    /// Asks raft about the waiting reads. Returns those that can run at once.
+    package func askForReads(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {
+        guard reads.mayAsk else { return [] }
+        if readsAtOnce { return reads.takeWaiting() }
+        if raft.leader != .none { reads.ask(&raft, id: id(), now: now) }
+        return []
+    }
+
+    /// The result may be sent to a client only after a linearizable read: this member may have been deposed, or may not have applied
+    /// the grant or the revocation yet. `now` is passed in because the clock of the last loop iteration may be a heartbeat old.
+    package func renew(_ lease: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Lessor.Renewal {
+        state.lessor.renew(lease, now: max(now, state.clock.now), isCounted: isCounted)
+    }
+
+    /// The leases to revoke now. The proposals are only valid during this leadership; see `WaitingProposals`.
+    package func takeExpiredLeases(max: Int) -> [LeaseID] {
+        leadsForSure ? state.lessor.takeExpired(now: state.clock.now, max: max) : []
+    }
+
+    // MARK: Applying
+
+    /// Whether the state already contains this entry, because the store was further than raft knew at the start.
+    package func hasApplied(_ entry: Entry) -> Bool { entry.index <= state.appliedIndex }
+
+    /// Applies a normal entry. `isAwaited`: the answer is appended to `output`, because somebody here waits for it.
+    package func apply(_ entry: Entry, _ data: Bytes, isAwaited: Bool, output: inout Bytes) -> Applied {
+        let applied = state.apply(
+            index: entry.index, term: entry.term, data: data.rawSpan, isAwaited: isAwaited, output: &output)
+        if case .termBegan = applied.effect { termBegan(entry.term) }
+        return applied
+    }
+
+    /// An empty entry by another member means that a change of members was refused. It does not begin a term.
+    private func termBegan(_ term: Term) {
+        guard raft.isLeader, term == raft.term, !leadsForSure else { return }
+        leadsForSure = true
+        state.lessor.promote(now: state.clock.now)
+    }
+
+    /// Applies a change of members both to the list and to raft.
+    package func applyMembership(_ entry: Entry) -> AppliedMembershipChange {
+        let data = entry.data ?? []
+        let applied = state.applyMembershipChange(index: entry.index, term: entry.term, data: data.rawSpan)
+        if applied.halt != nil { return applied }
+        let kind = ConfChange.Kind(rawValue: UInt8(clamping: applied.kind)) ?? .updateNode
+        let conf = raft.applyConfChange(applied.node == .none ? .nothing : ConfChange(kind, applied.node), at: entry.index)
+        state.recordConfState(
+            voters: conf.voters, learners: conf.learners, votersOutgoing: conf.votersOutgoing,
+            learnersNext: conf.learnersNext, autoLeave: conf.autoLeave)
+        return applied
+    }
+
+    /// Called when all entries up to this one are applied. Returns the reads that have waited for that.
+    package func applied(through index: LogIndex) -> [PendingReads.Confirmed] {
+        if raft.appliedIndex < index { raft.applied(to: index) }
+        return reads.takeReady(applied: state.appliedIndex)
+    }
+
+    // MARK: Snapshots of other members
+
+    /// `restored`: the state of a store that arrived with a snapshot. It replaces the current state.
+    package func install(_ restored: StateMachine, _ snapshot: Snapshot) throws(SnapshotDocumentError) {
+        let metadata = snapshot.metadata
+        try restored.adopt(snapshotDocument: snapshot.data, index: metadata.index, term: metadata.term)
+        restored.kv.operations = state.kv.operations
+        restored.clock = state.clock
+        restored.raftTerm = raft.term
+        state = restored
+        batches.restart(storedIndex: metadata.index)
+        raft.applied(to: metadata.index)
+    }
+}

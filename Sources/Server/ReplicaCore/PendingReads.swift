@@ -1,0 +1,114 @@
+// Linearizable reads that write nothing to the log (ReadIndex). The leader confirms that it still leads, and names the index that a
+// member must have applied before it answers. Reads that arrive while a request is under way share the next one.
+//
+//     add -> waiting -> ask: under a new token -> confirm: at an index -> takeReady: applied there, the reads run
+//
+// The shell supplies the times, in any unit. The closures of reads are never called here; they are returned to the shell.
+
+import GRPC
+import Primitives
+import Raft
+
+package struct PendingReads {
+    /// `body` receives nil when the applied state is recent enough, or otherwise the error.
+    package typealias Read = (started: UInt64, body: (GRPCStatus?) -> Void)
+
+    package struct Asked {
+        /// One for each attempt. A response to any of them will do, because all attempts began after the reads.
+        var tokens: [Bytes]
+        var started: UInt64
+        var lastAsked: UInt64
+        package var reads: [Read]
+    }
+
+    package struct Confirmed {
+        var index: LogIndex
+        package var asked: UInt64
+        package var confirmed: UInt64
+        package var reads: [Read]
+    }
+
+    /// How many questions may be open. A second one may start before the first is answered.
+    private static let askedMax = 2
+
+    private var waiting: [Read] = []
+    private var asked: [Asked] = []
+    private var confirmed: [Confirmed] = []
+
+    package init() {}
+
+    package var waitingCount: Int { waiting.count }
+    package var mayAsk: Bool { !waiting.isEmpty && asked.count < PendingReads.askedMax }
+
+    package mutating func add(_ read: Read) { waiting.append(read) }
+
+    /// Asks about all waiting reads. `id`: must be unique across all members and for ever.
+    package mutating func ask(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
+        let token = Bytes(bigEndian: id)
+        guard raft.readIndex(token) == .asked else { return }
+        asked.append(Asked(tokens: [token], started: now, lastAsked: now, reads: waiting))
+        waiting = []
+    }
+
+    /// Retries the requests that were last sent before `moment`, each with a new token. Returns their previous tokens.
+    @discardableResult
+    package mutating func retry(_ raft: inout RaftNode, askedBefore moment: UInt64, now: UInt64, nextID: () -> UInt64) -> [Bytes] {
+        var retried: [Bytes] = []
+        for i in asked.indices where asked[i].lastAsked < moment {
+            let previous = asked[i].tokens[asked[i].tokens.count - 1]
+            let token = raft.settings.sabotage.contains(.repeatsReadTokens) ? previous : Bytes(bigEndian: nextID())
+            retried.append(previous)
+            asked[i].lastAsked = now
+            asked[i].tokens.append(token)
+            raft.readIndex(token)
+        }
+        return retried
+    }
+
+    /// Called for each answer. Late and repeated ones are ignored.
+    package mutating func confirm(_ state: ReadState, now: UInt64) {
+        guard let position = asked.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
+        let answered = asked.remove(at: position)
+        confirmed.append(Confirmed(index: state.index, asked: answered.started, confirmed: now, reads: answered.reads))
+    }
+
+    /// Returns the reads that can run now that the state has everything up to `applied`.
+    package mutating func takeReady(applied: LogIndex) -> [Confirmed] {
+        guard confirmed.contains(where: { $0.index <= applied }) else { return [] }
+        let ready = confirmed.filter { $0.index <= applied }
+        confirmed.removeAll { $0.index <= applied }
+        return ready
+    }
+
+    /// Takes the reads that have not been sent to a leader yet.
+    package mutating func takeWaiting() -> [Read] {
+        defer { waiting = [] }
+        return waiting
+    }
+
+    /// Takes the reads whose request went to a member that no longer leads.
+    package mutating func takeAsked() -> [Read] {
+        defer { asked = [] }
+        return asked.flatMap(\.reads)
+    }
+
+    package mutating func takeAll() -> [Read] {
+        defer { confirmed = [] }
+        return takeAsked() + takeWaiting() + confirmed.flatMap(\.reads)
+    }
+
+    /// Takes the reads that began, or whose request did, before `moment`.
+    package mutating func takeExpired(before moment: UInt64) -> [Read] {
+        var expired: [Read] = []
+        if let first = waiting.first, first.started < moment {
+            expired = waiting.filter { $0.started < moment }
+            waiting.removeAll { $0.started < moment }
+        }
+        for request in asked where request.started < moment { expired += request.reads }
+        asked.removeAll { $0.started < moment }
+        // The index may never be applied: the disk may have stalled, or the response may be wrong.
+        for group in confirmed where group.asked < moment { expired += group.reads }
+        confirmed.removeAll { $0.asked < moment }
+        return expired
+    }
+}

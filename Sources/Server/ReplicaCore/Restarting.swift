@@ -1,0 +1,28 @@
+// Builds the state with which raft restarts, from the log since its newest mark and from the store, which may be anywhere in that
+// part of the log.
+
+import Primitives
+import Raft
+import StateMachine
+
+extension RaftNode.Restart {
+    /// `mark`: the snapshot at the beginning of the log. `hardState`: nil when none was written after it.
+    package init(mark: (index: LogIndex, term: Term), hardState: HardState?, entries: [Entry], _ state: StateMachine) {
+        self.init()
+        self.hardState = hardState ?? HardState(term: mark.term, commit: mark.index)
+        snapshotIndex = mark.index
+        snapshotTerm = mark.term
+        self.entries = entries
+        applied = state.appliedIndex
+        // A change that is under way is left out: the entries of the log beyond the store are applied again.
+        confState = ConfState(
+            voters: state.membership.voters.map(\.id), learners: state.membership.members.filter(\.isLearner).map(\.id))
+        // A new commit index alone is not synced, but everything that was applied must have been committed.
+        self.hardState.commit = max(self.hardState.commit, state.appliedIndex)
+    }
+
+    package var lastIndex: LogIndex { snapshotIndex + LogIndex(entries.count) }
+
+    /// The log ends before the commit index: it was restored without the rest of the data, or its disk lost writes.
+    package var lacksCommitted: Bool { hardState.commit > lastIndex }
+}

@@ -1,0 +1,15 @@
+// The versions that the programs report. Clients and tools use the etcd version to learn what a server can do; `Levels` has the
+// table.
+
+package enum ProgramVersion {
+    package static let covey = "0.1.0"
+    package static let etcd = "\(Level.usual.release)"
+
+    #if arch(x86_64)
+        package static let architecture = "amd64"
+    #elseif arch(arm64)
+        package static let architecture = "arm64"
+    #else
+        package static let architecture = "unknown"
+    #endif
+}

@@ -1,0 +1,169 @@
+// Reads a bbolt image in file order with the memory of one page, so that a snapshot can be used while it arrives. This works only
+// for images whose writer recorded where each bucket's pages are (`BoltTree`), because a page does not name its bucket.
+// `BoltImageWriter` records it.
+//
+// A reader with the whole file would check it by walking the trees. This one checks instead that pages arrive without a gap, that
+// every pair lies in its bucket's pages and in order, and that their number is what the writer counted.
+
+import Primitives
+
+/// A bucket's pages, and the number of pairs in them. Small buckets lie inside the root's pages and have none of their own.
+package struct BoltTree: Equatable, Sendable {
+    package var bucket: String
+    package var pages: Range<UInt64>
+    package var pairs: UInt64
+
+    package init(bucket: String, pages: Range<UInt64>, pairs: UInt64) {
+        self.bucket = bucket
+        self.pages = pages
+        self.pairs = pairs
+    }
+
+    /// Lists the pages (from, up to before) and the number of pairs: `key=2-900:87381,meta=...`. Empty when there are none.
+    package static func text(_ trees: [BoltTree]) -> String {
+        trees.map { "\($0.bucket)=\($0.pages.lowerBound)-\($0.pages.upperBound):\($0.pairs)" }.joined(separator: ",")
+    }
+
+    /// Nil unless the text is such a list in the order of the pages.
+    package static func parse(_ text: String) -> [BoltTree]? {
+        var trees: [BoltTree] = []
+        for part in text.isEmpty ? [] : text.split(separator: ",", omittingEmptySubsequences: false) {
+            let sides = part.split(separator: "=", omittingEmptySubsequences: false)
+            guard sides.count == 2, !sides[0].isEmpty, trees.count < 64 else { return nil }
+            let numbers = sides[1].split(omittingEmptySubsequences: false) { $0 == "-" || $0 == ":" }.map { UInt64($0) }
+            guard numbers.count == 3, let first = numbers[0], let end = numbers[1], let pairs = numbers[2],
+                first >= trees.last?.pages.upperBound ?? 2, end > first
+            else { return nil }
+            trees.append(BoltTree(bucket: String(sides[0]), pages: first..<end, pairs: pairs))
+        }
+        return trees
+    }
+}
+
+package struct BoltStream {
+    package typealias Visit = (_ bucket: String, _ key: RawSpan, _ value: RawSpan) throws(BoltDamage) -> Void
+
+    /// A pair lies in one page with its overflow pages. No server accepts larger ones.
+    private static let pageBytesMax = 512 << 20
+
+    private let trees: [BoltTree]
+    private var meta: BoltMeta?
+    /// The bytes of incomplete pages that have arrived.
+    private var pending: Bytes = []
+    private var nextPage: UInt64 = 0
+    private var tree = 0
+    private var pairs: UInt64 = 0
+    private var order = KeyOrder()
+    /// The buckets in the order in which the root names them.
+    package private(set) var buckets: [String] = []
+
+    package init(_ trees: [BoltTree]) { self.trees = trees }
+
+    /// Takes the next bytes of the file, in pieces of any size.
+    package mutating func feed(_ bytes: RawSpan, _ visit: Visit) throws(BoltDamage) {
+        pending.append(bytes)
+        var at = 0
+        while let count = try pageBytes(at) {
+            try take(Bytes(pending[at..<(at + count)]), visit)
+            at += count
+        }
+        if at > 0 { pending.removeFirst(at) }
+    }
+
+    /// Must be called at the end of the file.
+    package mutating func finish() throws(BoltDamage) {
+        guard pending.isEmpty, let meta, nextPage == meta.highWater else {
+            throw BoltDamage(page: nextPage, "the image ends there, \(meta.map { "\($0.highWater)" } ?? "2") pages were announced")
+        }
+        try closeTrees()
+        for tree in trees where !buckets.contains(tree.bucket) { throw BoltDamage("bucket \(tree.bucket) is not in the root") }
+    }
+
+    /// The size of the page that begins here with its overflow pages, once all of them have arrived.
+    private mutating func pageBytes(_ at: Int) throws(BoltDamage) -> Int? {
+        let rest = pending.count - at
+        guard rest >= Bolt.headerBytes + Bolt.metaBytes else { return nil }
+        guard let meta else {
+            guard let first = BoltMeta(Bytes(pending[at..<(at + Bolt.headerBytes + Bolt.metaBytes)])) else {
+                throw BoltDamage(page: 0, "it is no meta page")
+            }
+            meta = first
+            return try pageBytes(at)
+        }
+        let overflow = UInt64(pending.rawSpan.littleEndian32(at: at + 12))
+        guard nextPage < meta.highWater, overflow < meta.highWater - nextPage else {
+            throw BoltDamage(page: nextPage, "it runs over the end")
+        }
+        let count = (Int(overflow) + 1) * meta.pageBytes
+        guard count <= BoltStream.pageBytesMax else { throw BoltDamage(page: nextPage, "it has \(count) bytes") }
+        return rest >= count ? count : nil
+    }
+
+    private mutating func take(_ bytes: Bytes, _ visit: Visit) throws(BoltDamage) {
+        let page = try BoltPage(bytes, id: nextPage)
+        nextPage += UInt64(page.overflow) + 1
+        guard page.id >= 2 else { return }
+        guard page.isLeaf || page.isBranch else { throw BoltDamage(page: page.id, "flags \(page.flags) where a tree page belongs") }
+        while tree < trees.count, page.id >= trees[tree].pages.upperBound { try closeTree() }
+        let isInTree = tree < trees.count && trees[tree].pages.contains(page.id)
+        if isInTree && nextPage > trees[tree].pages.upperBound { throw BoltDamage(page: page.id, "it runs into the next bucket") }
+        // Branches only say where the leaves are, and the leaves arrive in order anyway.
+        guard page.isLeaf else { return }
+        for i in 0..<page.count {
+            let (isBucket, key, value) = try page.leafElement(i)
+            guard isBucket != isInTree else {
+                throw BoltDamage(page: page.id, isBucket ? "a bucket lies inside a bucket" : "a plain record lies beside the buckets")
+            }
+            if isInTree {
+                try pair(page, key, value, trees[tree].bucket, visit)
+            } else {
+                try bucket(page, key, value, visit)
+            }
+        }
+    }
+
+    private mutating func pair(
+        _ page: BoltPage, _ key: Range<Int>, _ value: Range<Int>, _ bucket: String, _ visit: Visit
+    ) throws(BoltDamage) {
+        let span = page.bytes.rawSpan
+        try order.advance(to: span.extracting(key), page: page.id)
+        pairs += 1
+        try visit(bucket, span.extracting(key), span.extracting(value))
+    }
+
+    /// Handles an element of the root: a bucket whose pairs are in the record itself, or one whose pages have already arrived.
+    private mutating func bucket(
+        _ page: BoltPage, _ key: Range<Int>, _ value: Range<Int>, _ visit: Visit
+    ) throws(BoltDamage) {
+        try closeTrees()
+        let name = String(decoding: page.bytes[key], as: UTF8.self)
+        buckets.append(name)
+        let record = try BoltBucket(Bytes(page.bytes[value]), in: page.id)
+        guard let inline = record.inline else {
+            guard let tree = trees.first(where: { $0.bucket == name }), tree.pages.contains(record.root) else {
+                throw BoltDamage(page: page.id, "the pages of bucket \(name) were not announced")
+            }
+            return
+        }
+        let inner = try BoltPage(inline, id: 0)
+        guard inner.isLeaf else { throw BoltDamage(page: page.id, "bucket \(name) is no leaf") }
+        order = KeyOrder()
+        for i in 0..<inner.count {
+            let (isBucket, key, value) = try inner.leafElement(i)
+            guard !isBucket else { throw BoltDamage(page: page.id, "a bucket lies inside a bucket") }
+            try pair(inner, key, value, name, visit)
+        }
+    }
+
+    private mutating func closeTrees() throws(BoltDamage) { while tree < trees.count { try closeTree() } }
+
+    private mutating func closeTree() throws(BoltDamage) {
+        let closed = trees[tree]
+        guard nextPage >= closed.pages.upperBound, pairs == closed.pairs else {
+            throw BoltDamage("bucket \(closed.bucket) has \(pairs) pairs, \(closed.pairs) were announced")
+        }
+        tree += 1
+        pairs = 0
+        order = KeyOrder()
+    }
+}

@@ -1,0 +1,222 @@
+// The records of the write-ahead log as values, and their encoding as bytes. The format is etcd's, so one codec serves our own log,
+// import and export:
+//
+//   frame  = length word (8 bytes LE) | record | zeros to a multiple of 8
+//   length = record bytes in the low 56 bits; with p > 0 bytes of padding the top byte is 0x80 | p
+//   record = protobuf {1 type, 2 crc, 3 data}
+//
+// One checksum chain runs over the data of all records in all segments. A record that is lost, swapped or taken from another log is
+// therefore noticed.
+
+import Primitives
+
+package enum WALRecordKind: UInt64, Sendable {
+    case metadata = 1
+    case entry = 2
+    case state = 3
+    case crc = 4
+    case snapshot = 5
+}
+
+/// The member and cluster a log belongs to. It is repeated at the head of each segment.
+package struct LogIdentity: Equatable, Sendable, CustomStringConvertible {
+    package var member: MemberID
+    package var cluster: ClusterID
+
+    package init(member: MemberID, cluster: ClusterID) {
+        self.member = member
+        self.cluster = cluster
+    }
+
+    package var description: String { "member \(member) of cluster \(cluster)" }
+
+    /// Reads the identity from the beginning of a segment, since every segment contains it. Nil when this one does not.
+    package init?(segment head: Bytes) {
+        var reader = WALSegmentReader(head, file: "", isLast: true, continuing: nil)
+        // Other damage is found when the whole segment is read.
+        while let record = try? reader.next() {
+            guard record.kind == .metadata else { continue }
+            guard let found = try? reader.identity(record) else { return nil }
+            self = found
+            return
+        }
+        return nil
+    }
+}
+
+/// One raft entry. `kind` is raftpb's EntryType: 0 normal, 1 conf change, 2 conf change v2.
+package struct LogEntry: Equatable, Sendable {
+    package var term: Term
+    package var index: LogIndex
+    package var kind: UInt64
+    package var data: Bytes?
+
+    package init(term: Term, index: LogIndex, kind: UInt64 = 0, data: Bytes?) {
+        self.term = term
+        self.index = index
+        self.kind = kind
+        self.data = data
+    }
+}
+
+/// What raft must never forget: term, vote and commit index.
+package struct LogState: Equatable, Sendable {
+    package var term: Term
+    package var vote: MemberID
+    package var commit: LogIndex
+
+    package init(term: Term = 0, vote: MemberID = .none, commit: LogIndex = 0) {
+        self.term = term
+        self.vote = vote
+        self.commit = commit
+    }
+}
+
+/// A mark in the log: a snapshot holds everything up to here. `confState` is an encoded raftpb.ConfState; it is nil in logs of etcd
+/// 3.4 and in the first record.
+package struct LogSnapshot: Equatable, Sendable {
+    package var index: LogIndex
+    package var term: Term
+    package var confState: Bytes?
+
+    package init(index: LogIndex = 0, term: Term = 0, confState: Bytes? = nil) {
+        self.index = index
+        self.term = term
+        self.confState = confState
+    }
+}
+
+/// A secret number that marks the log's own records. No client knows it, so no client can forge such a record inside a value.
+package struct LogStamp: Equatable, Sendable {
+    /// Field 15 with eight bytes. It is in the place of a snapshot's ConfState, where other readers skip unknown fields.
+    private static let tag: UInt8 = 15 << 3 | 1
+    private static let byteCount = 9
+    /// The beginning of the record of an empty snapshot: index 0, term 0, and the length.
+    private static let head: Bytes = [0x08, 0, 0x10, 0, 0x1a, UInt8(byteCount), tag]
+
+    package let bytes: Bytes
+
+    package init(_ number: UInt64) {
+        bytes = [LogStamp.tag] + (0..<8).map { UInt8(truncatingIfNeeded: number >> (8 * UInt64($0))) }
+    }
+
+    /// Reads the data of a snapshot record; nil when it contains no stamp.
+    init?(recordData data: RawSpan) {
+        guard data.byteCount == LogStamp.head.count - 1 + LogStamp.byteCount else { return nil }
+        let found = Bytes(data)
+        guard found.starts(with: LogStamp.head) else { return nil }
+        bytes = Bytes(found.suffix(LogStamp.byteCount))
+    }
+}
+
+/// Appends framed records to a buffer and carries the checksum chain.
+package struct WALEncoder: Sendable {
+    private var crc: CRC32C
+    private var head: Bytes = []
+
+    /// The checksum of everything encoded so far.
+    package var checksum: UInt32 { crc.value }
+
+    /// A new log begins with 0. An existing one continues with the checksum of its reader.
+    package init(continuing checksum: UInt32 = 0) { crc = CRC32C(checksum) }
+
+    /// Appends a checksum record, which begins every segment and every flush of Covey's own log (see `WALTail`).
+    package static func appendChecksum(_ checksum: UInt32, to buffer: inout Bytes) {
+        appendFrame(kind: .crc, checksum: checksum, head: [], payload: nil, hasData: false, to: &buffer)
+    }
+
+    package mutating func append(_ identity: LogIdentity, to buffer: inout Bytes) {
+        head.removeAll(keepingCapacity: true)
+        head.appendField(1, number: identity.member.rawValue)
+        head.appendField(2, number: identity.cluster.rawValue)
+        append(.metadata, payload: nil, to: &buffer)
+    }
+
+    package mutating func append(_ entry: LogEntry, to buffer: inout Bytes) {
+        appendEntry(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data, to: &buffer)
+    }
+
+    package mutating func appendEntry(
+        term: Term, index: LogIndex, kind: UInt64, data: Bytes?, to buffer: inout Bytes
+    ) {
+        head.removeAll(keepingCapacity: true)
+        head.appendField(1, number: kind)
+        head.appendField(2, number: term)
+        head.appendField(3, number: index)
+        if let data {
+            head.append(4 << 3 | 2)
+            head.appendVarint(UInt64(data.count))
+        }
+        append(.entry, payload: data, to: &buffer)
+    }
+
+    package mutating func append(_ state: LogState, to buffer: inout Bytes) {
+        head.removeAll(keepingCapacity: true)
+        head.appendField(1, number: state.term)
+        head.appendField(2, number: state.vote.rawValue)
+        head.appendField(3, number: state.commit)
+        append(.state, payload: nil, to: &buffer)
+    }
+
+    package mutating func append(_ snapshot: LogSnapshot, to buffer: inout Bytes) {
+        head.removeAll(keepingCapacity: true)
+        head.appendField(1, number: snapshot.index)
+        head.appendField(2, number: snapshot.term)
+        if let confState = snapshot.confState { head.appendField(3, bytes: confState) }
+        append(.snapshot, payload: nil, to: &buffer)
+    }
+
+    /// Follows the checksum record at the beginning of a flush (see `WALTail`). Other readers take it for another mark of the empty
+    /// snapshot.
+    package mutating func append(_ stamp: LogStamp, to buffer: inout Bytes) {
+        append(LogSnapshot(confState: stamp.bytes), to: &buffer)
+    }
+
+    /// The data of the record consists of `head` and `payload`.
+    private mutating func append(_ kind: WALRecordKind, payload: Bytes?, to buffer: inout Bytes) {
+        crc.update(head)
+        if let payload { crc.update(payload) }
+        WALEncoder.appendFrame(
+            kind: kind, checksum: crc.value, head: head, payload: payload, hasData: true, to: &buffer)
+    }
+
+    private static func appendFrame(
+        kind: WALRecordKind, checksum: UInt32, head: Bytes, payload: Bytes?, hasData: Bool, to buffer: inout Bytes
+    ) {
+        let dataBytes = head.count + (payload?.count ?? 0)
+        var recordBytes = 3 + varintBytes(UInt64(checksum))
+        if hasData { recordBytes += 1 + varintBytes(UInt64(dataBytes)) + dataBytes }
+        let padding = (8 - recordBytes % 8) % 8
+        buffer.appendLittleEndian(WALFrame.lengthWord(recordBytes: recordBytes))
+        buffer.appendField(1, number: kind.rawValue)
+        buffer.appendField(2, number: UInt64(checksum))
+        if hasData {
+            buffer.append(3 << 3 | 2)
+            buffer.appendVarint(UInt64(dataBytes))
+            buffer.append(contentsOf: head)
+            if let payload { buffer.append(contentsOf: payload) }
+        }
+        for _ in 0..<padding { buffer.append(0) }
+    }
+
+    private static func varintBytes(_ number: UInt64) -> Int {
+        number == 0 ? 1 : (70 - number.leadingZeroBitCount) / 7
+    }
+}
+
+/// The length word in front of a record.
+package enum WALFrame {
+    package static let wordBytes = 8
+
+    package static func lengthWord(recordBytes: Int) -> UInt64 {
+        let padding = UInt64((8 - recordBytes % 8) % 8)
+        let word = UInt64(recordBytes)
+        return padding == 0 ? word : word | (0x80 | padding) << 56
+    }
+
+    /// The length of the record and of its padding. Nil when they do not fit into an Int.
+    package static func parse(_ word: UInt64) -> (recordBytes: Int, padding: Int) {
+        let padding = word >> 63 == 0 ? 0 : Int((word >> 56) & 7)
+        return (Int(word & 0x00ff_ffff_ffff_ffff), padding)
+    }
+}

@@ -1,0 +1,127 @@
+// Rebuilds a member's state from its log records: identity, last hard state, and the entries after the snapshot. Segments are fed
+// oldest first and piece by piece, so that only the entries stay in memory.
+
+import Primitives
+
+package struct WALReplay: Sendable {
+    /// Entries up to this one are in a snapshot and are skipped.
+    package let start: LogSnapshot
+    package private(set) var identity: LogIdentity?
+    package private(set) var state: LogState?
+    package private(set) var entries: [LogEntry] = []
+    /// The term of the entry at the snapshot's position, if the log still contains it.
+    private var termAtStart: Term?
+    /// All snapshot records so far, in order.
+    package private(set) var snapshots: [LogSnapshot] = []
+    /// The index of the last entry, even if the snapshot contains it.
+    package private(set) var lastIndex: LogIndex = 0
+    package private(set) var checksum: UInt32?
+    /// The stamp in the flushes of Covey's own log; nil when there is none.
+    package private(set) var stamp: LogStamp?
+    /// How and where the last segment ended.
+    package private(set) var end = WALSegmentReader.End.clean
+    package private(set) var validEnd = 0
+    package private(set) var lastFile = ""
+    private var startFound = false
+    private var reader: WALSegmentReader?
+
+    package init(from start: LogSnapshot) { self.start = start }
+
+    /// Begins a segment with this many bytes. Then: `while let wanted = try advance() { supply(those bytes) }`.
+    package mutating func begin(_ file: String, count: Int, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes) {
+        reader = WALSegmentReader(file, count: count, isLast: isLast, continuing: checksum, stamp: stamp, windowBytes: windowBytes)
+    }
+
+    /// Reads a segment that is in memory. With any `windowBytes` the result is the same.
+    package mutating func read(
+        _ bytes: Bytes, file: String, isLast: Bool, windowBytes: Int = WALSegmentReader.windowBytes
+    ) throws(LogDamage) {
+        begin(file, count: bytes.count, isLast: isLast, windowBytes: windowBytes)
+        while let wanted = try advance() { supply(Bytes(bytes[wanted])) }
+    }
+
+    package mutating func supply(_ bytes: Bytes) { reader?.supply(bytes) }
+
+    /// Reads as far as possible. Returns the range that is needed next; nil at the end of the segment.
+    package mutating func advance() throws(LogDamage) -> Range<Int>? {
+        guard var reader else { unreachable("no segment was begun") }
+        // The reader is moved out, so that its window has a single owner and is not copied.
+        self.reader = nil
+        while let record = try reader.next() { try take(record, reader) }
+        if let wanted = reader.wanted {
+            self.reader = reader
+            return wanted
+        }
+        checksum = reader.checksum
+        stamp = reader.stamp
+        end = reader.end ?? .clean
+        validEnd = reader.validEnd
+        lastFile = reader.file
+        return nil
+    }
+
+    private mutating func take(_ record: WALRecord, _ reader: WALSegmentReader) throws(LogDamage) {
+        switch record.kind {
+        case .crc: break
+        case .metadata: try note(reader.identity(record), reader.file, record.offset)
+        case .entry: try note(reader.entry(record), reader.file, record.offset)
+        case .state: state = try reader.state(record)
+        case .snapshot:
+            let snapshot = try reader.snapshot(record)
+            if snapshot.index == 0, let stamp = reader.stamp, snapshot.confState == stamp.bytes { return }
+            snapshots.append(snapshot)
+            guard snapshot.index == start.index else { return }
+            guard snapshot.term == start.term else { throw notFound(reader.file, record.offset) }
+            // A snapshot from another member invalidates earlier entries that do not lead up to it. One of our own follows its
+            // entry.
+            if start.index > 0, termAtStart != start.term { entries.removeAll() }
+            startFound = true
+        }
+    }
+
+    /// Must be called after the last segment.
+    package func finish() throws(LogDamage) {
+        guard identity != nil else { throw LogDamage(.noIdentity, file: lastFile, offset: 0) }
+        guard startFound else { throw notFound(lastFile, validEnd) }
+        let last = max(start.index, entries.last?.index ?? 0)
+        if let state, state.commit > last {
+            throw LogDamage(.commitBeyondEnd(commit: state.commit, last: last), file: lastFile, offset: validEnd)
+        }
+    }
+
+    private mutating func note(_ found: LogIdentity, _ file: String, _ offset: Int) throws(LogDamage) {
+        if let identity, identity != found {
+            throw LogDamage(.identity(expected: identity, found: found), file: file, offset: offset)
+        }
+        identity = found
+    }
+
+    /// A later entry with the same index replaces the earlier one and everything after it, as in raft.
+    private mutating func note(_ entry: LogEntry, _ file: String, _ offset: Int) throws(LogDamage) {
+        lastIndex = entry.index
+        guard entry.index > start.index else {
+            termAtStart = entry.index == start.index ? entry.term : nil
+            entries.removeAll()
+            return
+        }
+        let position = entry.index - start.index - 1
+        guard position <= UInt64(entries.count) else {
+            throw LogDamage(
+                .gap(after: start.index + UInt64(entries.count), found: entry.index), file: file, offset: offset)
+        }
+        if position < UInt64(entries.count) {
+            // Committed entries cannot be replaced, and a leader writes each index only once.
+            let old = entries[Int(position)]
+            let settled = entry.index <= state?.commit ?? 0 || entry.term == old.term
+            guard !settled || entry == old else {
+                throw LogDamage(.rewritten(index: entry.index), file: file, offset: offset)
+            }
+            entries.removeSubrange(Int(position)...)
+        }
+        entries.append(entry)
+    }
+
+    private func notFound(_ file: String, _ offset: Int) -> LogDamage {
+        LogDamage(.snapshotNotFound(index: start.index, term: start.term), file: file, offset: offset)
+    }
+}

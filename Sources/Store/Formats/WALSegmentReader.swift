@@ -1,0 +1,269 @@
+// Reads one segment record by record and decides what its end means.
+//
+//   length word 0, zeros behind      the end
+//   the file ends inside a record,
+//   or the record is bad and one of
+//   its sectors is all zeros         in the last segment: a write that a crash tore (end, to be cut); elsewhere damage
+//   anything else                    damage
+//
+// Only unsynced data can be torn. A record that looks torn but has synced data behind it is therefore damage: cutting there would
+// drop acknowledged writes. `WALTail` tells the two apart.
+//
+// The caller supplies the segment in pieces, so a segment of any size takes little memory:
+//
+//   next -> a record                                          decode it before the next call
+//   next -> nil, `wanted` a range                             supply those bytes, go on
+//   next -> nil, `end` set                                    the segment was read
+//
+// Larger pieces are requested only for a record longer than the window, and for the rest of a segment that looks torn.
+
+import Primitives
+
+package struct WALRecord: Equatable, Sendable {
+    package var kind: WALRecordKind
+    package var checksum: UInt32
+    /// Where the frame begins in the segment.
+    package var offset: Int
+    package var recordBytes: Int
+    package var padding: Int
+    /// Where the data is in the segment; empty for a checksum record.
+    package var data: Range<Int>
+
+    package var end: Int { offset + WALFrame.wordBytes + recordBytes + padding }
+
+    /// The same record, in bytes that begin at `start`.
+    func moved(by start: Int) -> WALRecord {
+        var moved = self
+        moved.offset += start
+        moved.data = data.lowerBound + start..<data.upperBound + start
+        return moved
+    }
+}
+
+package struct WALSegmentReader: Sendable {
+    package enum End: Equatable, Sendable {
+        /// The rest of the segment is empty or contains only zeros.
+        case clean
+        /// A write at `validEnd` is incomplete, and nothing after it was ever synced.
+        case torn
+    }
+
+    package let file: String
+    /// The length of the segment.
+    package let count: Int
+    package let isLast: Bool
+    /// The checksum so far; nil before the first record of the first segment.
+    package private(set) var checksum: UInt32?
+    /// The stamp of this log; nil until a stamped flush has been read.
+    package private(set) var stamp: LogStamp?
+    /// End of the last good record.
+    package private(set) var validEnd = 0
+    /// Set when `next` has returned nil because there is nothing left to read.
+    package private(set) var end: End?
+    /// The bytes that `supply` must provide before `next` is called again.
+    package private(set) var wanted: Range<Int>?
+
+    /// How many bytes are requested at once, unless a record is longer.
+    package static let windowBytes = 1 << 20
+
+    private var window: Bytes = []
+    private var windowStart = 0
+    private let windowBytes: Int
+    /// The bytes from the last record up to here are known to be zeros.
+    private var zeroEnd = 0
+
+    /// The smallest unit that a disk writes completely or not at all.
+    static let sectorBytes = 512
+
+    package init(
+        _ file: String, count: Int, isLast: Bool, continuing checksum: UInt32?, stamp: LogStamp? = nil,
+        windowBytes: Int = WALSegmentReader.windowBytes
+    ) {
+        self.stamp = stamp
+        self.file = file
+        self.count = count
+        self.isLast = isLast
+        self.checksum = checksum
+        self.windowBytes = windowBytes
+    }
+
+    /// Reads a segment that is completely in memory.
+    package init(_ bytes: Bytes, file: String, isLast: Bool, continuing checksum: UInt32?) {
+        self.init(file, count: bytes.count, isLast: isLast, continuing: checksum)
+        window = bytes
+    }
+
+    /// Takes the requested bytes, which replace the previous ones.
+    package mutating func supply(_ bytes: Bytes) {
+        guard let wanted, bytes.count == wanted.count else { unreachable("\(bytes.count) bytes for a window of \(wanted as Any)") }
+        window = bytes
+        windowStart = wanted.lowerBound
+        self.wanted = nil
+    }
+
+    /// Whether the window contains a part of the segment. If not, the part is requested.
+    private mutating func shows(_ part: Range<Int>) -> Bool {
+        if part.lowerBound >= windowStart && part.upperBound <= windowStart + window.count { return true }
+        let start = part.lowerBound
+        wanted = start..<max(part.upperBound, min(count, start + windowBytes))
+        return false
+    }
+
+    package mutating func next() throws(LogDamage) -> WALRecord? {
+        if end != nil || wanted != nil { return nil }
+        let left = count - validEnd
+        if left == 0 || zeroEnd > validEnd { return try finish() }
+        guard shows(validEnd..<validEnd + min(left, WALFrame.wordBytes)) else { return nil }
+        guard left >= WALFrame.wordBytes else {
+            if isZero(validEnd..<count) { return try finish() }
+            return try torn(.truncated(needed: WALFrame.wordBytes, have: left), claimedEnd: count)
+        }
+        let word = window.rawSpan.littleEndian64(at: validEnd - windowStart)
+        if word == 0 { return try finish() }
+        let (recordBytes, padding) = WALFrame.parse(word)
+        let needed = WALFrame.wordBytes + recordBytes + padding
+        if needed > left { return try torn(.truncated(needed: needed, have: left), claimedEnd: count) }
+
+        guard shows(validEnd..<validEnd + needed) else { return nil }
+        guard let record = WALTail.record(in: window, at: validEnd - windowStart)?.moved(by: windowStart) else {
+            return try tornIfUnwritten(.malformed("not a log record"), recordBytes, needed)
+        }
+        if record.kind == .crc {
+            guard checksum == nil || checksum == 0 || checksum == record.checksum else {
+                throw damage(.chain(expected: checksum ?? 0, found: record.checksum))
+            }
+            checksum = record.checksum
+        } else {
+            guard let running = checksum else {
+                throw damage(.malformed("the segment does not begin with a checksum record"))
+            }
+            var chain = CRC32C(running)
+            chain.update(window.rawSpan.extracting(place(record.data)))
+            guard chain.value == record.checksum else {
+                return try tornIfUnwritten(
+                    .checksum(expected: chain.value, found: record.checksum), recordBytes, needed)
+            }
+            checksum = chain.value
+            if record.kind == .snapshot, let found = LogStamp(recordData: window.rawSpan.extracting(place(record.data))) { stamp = found }
+        }
+        validEnd = record.end
+        return record
+    }
+
+    /// Where a part of the segment is within the window.
+    private func place(_ part: Range<Int>) -> Range<Int> { part.lowerBound - windowStart..<part.upperBound - windowStart }
+
+    private func isZero(_ part: Range<Int>) -> Bool { window.rawSpan.isZero(place(part)) }
+
+    /// Ends the segment if only zeros follow.
+    private mutating func finish() throws(LogDamage) -> WALRecord? {
+        if validEnd == 0 { throw damage(.malformed("the segment is empty")) }
+        zeroEnd = max(zeroEnd, validEnd)
+        while zeroEnd < count {
+            guard shows(zeroEnd..<zeroEnd + 1) else { return nil }
+            let seen = windowStart + window.count
+            guard isZero(zeroEnd..<seen) else {
+                return try torn(.malformed("data behind the end of the log"), claimedEnd: validEnd)
+            }
+            zeroEnd = seen
+        }
+        end = .clean
+        return nil
+    }
+
+    /// A bad record counts as incomplete when one of its sectors was never written.
+    private mutating func tornIfUnwritten(
+        _ kind: LogDamage.Kind, _ recordBytes: Int, _ frameBytes: Int
+    ) throws(LogDamage) -> WALRecord? {
+        var start = validEnd + WALFrame.wordBytes
+        let stop = start + recordBytes
+        while start < stop {
+            let pieceEnd = min(stop, (start / WALSegmentReader.sectorBytes + 1) * WALSegmentReader.sectorBytes)
+            if isZero(start..<pieceEnd) { return try torn(kind, claimedEnd: validEnd + frameBytes) }
+            start = pieceEnd
+        }
+        throw damage(kind)
+    }
+
+    private mutating func torn(_ kind: LogDamage.Kind, claimedEnd: Int) throws(LogDamage) -> WALRecord? {
+        guard isLast, validEnd > 0 else { throw damage(kind) }
+        // Everything after the incomplete write matters, so the next call continues here.
+        guard shows(validEnd..<count) else { return nil }
+        let start = validEnd - windowStart
+        if let synced = WALTail.syncedMark(in: window, after: start, stamp) {
+            throw damage(.syncedDataAfter(offset: windowStart + synced))
+        }
+        let isDamaged =
+            if stamp != nil, let checksum {
+                WALTail.hasWrongLength(window, at: start, continuing: checksum)
+            } else {
+                WALTail.holdsRecords(window, in: (start + 8)..<max(claimedEnd - windowStart, start + 8))
+            }
+        if isDamaged { throw damage(kind) }
+        end = .torn
+        return nil
+    }
+
+    private func damage(_ kind: LogDamage.Kind) -> LogDamage { LogDamage(kind, file: file, offset: validEnd) }
+}
+
+extension WALSegmentReader {
+    // The kind of a record is outside its checksum, so the data must have exactly the fields of its kind.
+
+    /// The values inside a record's data.
+    package func identity(_ record: WALRecord) throws(LogDamage) -> LogIdentity {
+        let fields = try fields(record, required: 2)
+        return LogIdentity(member: MemberID(fields.numbers.0), cluster: ClusterID(fields.numbers.1))
+    }
+
+    package func entry(_ record: WALRecord) throws(LogDamage) -> LogEntry {
+        // 3.7 omits the type of an entry when it is 0. The term and the index are never 0.
+        let fields = try fields(record, required: 3, mayLack: 1, bytesField: 4)
+        guard fields.numbers.0 <= 2 else { throw undecodable(record) }
+        return LogEntry(
+            term: fields.numbers.1, index: fields.numbers.2, kind: fields.numbers.0, data: fields.bytes)
+    }
+
+    package func state(_ record: WALRecord) throws(LogDamage) -> LogState {
+        let fields = try fields(record, required: 3)
+        return LogState(term: fields.numbers.0, vote: MemberID(fields.numbers.1), commit: fields.numbers.2)
+    }
+
+    package func snapshot(_ record: WALRecord) throws(LogDamage) -> LogSnapshot {
+        let fields = try fields(record, required: 2, bytesField: 3)
+        return LogSnapshot(index: fields.numbers.0, term: fields.numbers.1, confState: fields.bytes)
+    }
+
+    private struct Fields {
+        var numbers: (UInt64, UInt64, UInt64) = (0, 0, 0)
+        var bytes: Bytes?
+    }
+
+    /// Reads the number fields 1 to `required`, of which one may be missing and then is 0, and an optional field with bytes.
+    private func fields(
+        _ record: WALRecord, required: Int, mayLack: Int = 0, bytesField: Int = 0
+    ) throws(LogDamage) -> Fields {
+        var found = Fields()
+        var seen = mayLack > 0 ? 1 << mayLack : 0
+        let start = place(record.data).lowerBound
+        var walk = ProtoFields(window.rawSpan.extracting(place(record.data)))
+        while let (field, value) = walk.next() {
+            switch (field, value) {
+            case (1, .number(let number)): found.numbers.0 = number
+            case (2, .number(let number)): found.numbers.1 = number
+            case (3, .number(let number)) where required == 3: found.numbers.2 = number
+            case (bytesField, .bytes(let range)):
+                found.bytes = Bytes(window.rawSpan.extracting((start + range.lowerBound)..<(start + range.upperBound)))
+                continue
+            default: throw undecodable(record)
+            }
+            seen |= 1 << field
+        }
+        guard !walk.malformed, seen == (2 << required) - 2 else { throw undecodable(record) }
+        return found
+    }
+
+    private func undecodable(_ record: WALRecord) -> LogDamage {
+        LogDamage(.malformed("\(record.kind) record does not decode"), file: file, offset: record.offset)
+    }
+}

@@ -1,0 +1,116 @@
+// Fills a new store in one go, for restore, import and bootstrap. The store is built beside its final place, synced once, and
+// renamed, so a half-filled store never has the real name.
+
+import CLMDB
+import CLinux
+import Glibc
+import MVCC
+import Primitives
+
+@safe package final class BulkLoad {
+    private let path: String
+    private let building: String
+    private var environment: Environment?
+    @safe private var txn: OpaquePointer?
+    private var pendingChanges = 0
+    private var pendingBytes = 0
+    /// The size of a transaction. It must always fit into the free half of the map.
+    private let bytesPerCommit: Int
+
+    /// The most changes in one transaction, because LMDB keeps its pages in memory.
+    private static let changesPerCommit = 20_000
+
+    /// `path` must not exist. `sums`: whether its records get checksums, which older releases cannot read.
+    package init(_ path: String, sums: Bool = true, mapBytes: Int = StoreOptions().mapBytes) throws(StoreError) {
+        self.path = path
+        bytesPerCommit = min(64 << 20, mapBytes / 16)
+        building = path + ".tmp"
+        if LMDBStore.exists(path) { throw .exists(path: path) }
+        BulkLoad.remove(building)
+        guard unsafe mkdir(building, 0o700) == 0 else { throw .failed(call: "mkdir", path: building, code: errno) }
+        environment = try Environment(building, mapBytes: mapBytes, creating: true, sums: sums, flags: UInt32(MDB_NOSYNC))
+    }
+
+    /// Deletes an unfinished store.
+    deinit {
+        if let txn { unsafe mdb_txn_abort(txn) }
+        if environment != nil {
+            environment = nil
+            BulkLoad.remove(building)
+        }
+    }
+
+    /// `append`: the key is greater than all others in its table.
+    package func put(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan, append: Bool = false) throws(StoreError) {
+        guard key.byteCount > 0 else { throw .damaged(path: building, what: "table \(table.bucketName) would have an empty key") }
+        let environment = try open()
+        let txn = unsafe try transaction(environment)
+        try check(unsafe environment.put(txn, table, key, value, append: append), "write", building)
+        pendingChanges += 1
+        pendingBytes += key.byteCount + value.byteCount
+        if pendingChanges >= BulkLoad.changesPerCommit || pendingBytes >= bytesPerCommit { try commit() }
+    }
+
+    package func put(_ table: StoreTable, _ key: Bytes, _ value: Bytes, append: Bool = false) throws(StoreError) {
+        try put(table, key.rawSpan, value.rawSpan, append: append)
+    }
+
+    /// Syncs the store and gives it its final name.
+    package func finish() throws(StoreError) {
+        let environment = try open()
+        try commit()
+        unsafe try check(mdb_env_sync(environment.handle, 1), "sync", building)
+        self.environment = nil
+        // The lock file is not needed, because LMDB creates a new one.
+        guard unsafe unlink(building + "/lock.mdb") == 0 || errno == ENOENT else {
+            throw .failed(call: "remove", path: building + "/lock.mdb", code: errno)
+        }
+        try BulkLoad.sync(building)
+        guard unsafe rename(building, path) == 0 else { throw .failed(call: "rename", path: building, code: errno) }
+        try BulkLoad.sync(parent(path))
+    }
+
+    private func open() throws(StoreError) -> Environment {
+        guard let environment else { throw .failed(call: "write", path: path, code: EBADF) }
+        return environment
+    }
+
+    private func transaction(_ environment: Environment) throws(StoreError) -> OpaquePointer {
+        if let txn { return unsafe txn }
+        if environment.extentBytes() > environment.mapBytes / 2 {
+            let grown = try environment.grow()
+            invariant(grown, "nobody reads a store that is being built")
+        }
+        let new = unsafe try environment.begin(write: true)
+        unsafe txn = new
+        return unsafe new
+    }
+
+    private func commit() throws(StoreError) {
+        guard let open = txn else { return }
+        txn = nil
+        pendingChanges = 0
+        pendingBytes = 0
+        unsafe try check(mdb_txn_commit(open), "commit", building)
+        // Lets the disk write while the next pairs arrive. Errors show in the final sync.
+        if let environment { _ = covey_start_writeback(try environment.descriptor()) }
+    }
+
+    private func parent(_ path: String) -> String {
+        guard let slash = path.lastIndex(of: "/") else { return "." }
+        return slash == path.startIndex ? "/" : String(path[..<slash])
+    }
+
+    private static func sync(_ folder: String) throws(StoreError) {
+        let descriptor = unsafe Glibc.open(folder, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw .failed(call: "open", path: folder, code: errno) }
+        defer { close(descriptor) }
+        guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: folder, code: errno) }
+    }
+
+    /// Removes what an interrupted load left. If that fails, creating the folder reports why.
+    private static func remove(_ folder: String) {
+        for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(folder + "/" + name) }
+        _ = unsafe rmdir(folder)
+    }
+}

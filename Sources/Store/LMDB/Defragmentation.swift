@@ -1,0 +1,224 @@
+// Online defragmentation (docs/adr/0025-online-defragmentation.md). The store's thread copies the records into a new file, one slice
+// between two commits, and finally renames the copy over `data.mdb`.
+//
+// After each slice the copy equals the committed store for all keys before `position`. Until the rename nothing refers to the copy, so
+// a crash or an error leaves the store as it was.
+
+import CLMDB
+import Glibc
+import Linux
+import MVCC
+import Primitives
+
+package enum DefragmentationError: Error, Equatable, Sendable, CustomStringConvertible {
+    case notEnoughSpace(freeBytes: UInt64, neededBytes: UInt64)
+    /// The store was closed or replaced by a snapshot.
+    case cancelled
+    /// The copy failed and was removed. The store goes on with its old file.
+    case copyFailed(StoreError)
+    /// The store has stopped and commits nothing more.
+    case storeFailed(StoreError)
+
+    package var description: String {
+        switch self {
+        case .notEnoughSpace(let free, let needed):
+            "defragmentation needs \(needed) bytes of free disk space to continue, and \(free) are left. The store is unchanged; "
+                + "free some space and try again."
+        case .cancelled: "defragmentation was cancelled because the store was closed or replaced"
+        case .copyFailed(let error): "defragmentation failed: \(error.cause). The store is unchanged."
+        case .storeFailed(let error): "defragmentation failed: \(error)"
+        }
+    }
+}
+
+/// One pass over the store. Used on the store's thread only. Releasing it before `replaceSource` removes the copy.
+final class Defragmentation {
+    private static let copyFile = "defrag.mdb"
+    /// LMDB derives this name from that of the data file.
+    private static let copyLockFile = copyFile + "-lock"
+    /// The copy must leave space for the store's own commits and for a WAL segment of 64 MB: running out there stops the member.
+    private static let reservedBytesMax = 128 << 20
+    private static let reservedBytesMin = 1 << 20
+
+    let copy: Environment
+    private let source: Environment
+    private let sliceBytes: Int
+    /// The next record to copy; nil when all tables are copied.
+    private var position: (table: StoreTable, key: Bytes)? = (StoreTable.allCases[0], [])
+    /// Batches that the source has committed since the last slice.
+    private var missed: [StoreBatch] = []
+
+    init(_ source: Environment, sliceBytes: Int) throws(DefragmentationError) {
+        self.source = source
+        self.sliceBytes = sliceBytes
+        try Defragmentation.checkSpace(source)
+        do throws(StoreError) {
+            try Defragmentation.removeCopy(in: source.path)
+            copy = try Environment(
+                source.path, mapBytes: source.mapBytes, creating: true, sums: source.hasSums, damage: source.damage,
+                fileName: Defragmentation.copyFile)
+        } catch {
+            // The first error is the one to report. The next pass or start removes what is left.
+            try? Defragmentation.removeCopy(in: source.path)
+            throw .copyFailed(error)
+        }
+    }
+
+    // If this fails, the next pass or start tries again and reports the error.
+    deinit { try? Defragmentation.removeCopy(in: source.path) }
+
+    /// Removes the files of an unfinished pass.
+    static func removeCopy(in directory: String) throws(StoreError) {
+        for path in [directory + "/" + copyFile, directory + "/" + copyLockFile] {
+            guard unsafe unlink(path) == 0 || errno == ENOENT else { throw .failed(call: "remove", path: path, code: errno) }
+        }
+    }
+
+    /// Must be called with every batch that the source commits.
+    func sourceCommitted(_ batches: [StoreBatch]) { missed += batches }
+
+    // MARK: Copying
+
+    /// Copies one slice and syncs it. Returns true when the copy is complete; nothing may be committed to the source after that.
+    func copySlice(index: IndexMark.State) throws(DefragmentationError) -> Bool {
+        try Defragmentation.checkSpace(source)
+        // The copy advances faster than the writers append, so that it ends under any load.
+        let budget = sliceBytes + 2 * missed.reduce(0) { $0 + $1.memoryBytes }
+        do throws(StoreError) {
+            if case .fail(let errno) = Failpoint.storeDefragCopy.hit() { throw .failed(call: "write", path: copyPath, code: errno) }
+            while copy.mapBytes < max(source.mapBytes, 2 * source.extentBytes()) {
+                let hasGrown = try copy.grow()
+                invariant(hasGrown, "nobody reads the copy before it replaces the store")
+            }
+            let txn = unsafe try copy.begin(write: true)
+            do throws(StoreError) {
+                unsafe try applyMissed(txn)
+                unsafe try copyRecords(txn, budget: budget)
+                if position == nil { unsafe try complete(txn, index: index) }
+            } catch {
+                unsafe mdb_txn_abort(txn)
+                throw error
+            }
+            try check(unsafe mdb_txn_commit(txn), "commit", copyPath)
+        } catch { throw .copyFailed(error) }
+        return position == nil
+    }
+
+    private var copyPath: String { source.path + "/" + Defragmentation.copyFile }
+
+    /// A small store needs less than the full reserve, so that it can be defragmented on a disk that is nearly full.
+    private static func checkSpace(_ source: Environment) throws(DefragmentationError) {
+        // Some file systems do not report their free space. A write to the copy then fails with ENOSPC.
+        guard let free = DiskSpace.freeBytes(source.path) else { return }
+        let used: Int
+        do throws(StoreError) {
+            let reader = try source.acquireReader()
+            used = unsafe source.usedBytes(reader.txn)
+            source.release(reader)
+        } catch { throw .copyFailed(error) }
+        let needed = UInt64(min(reservedBytesMax, reservedBytesMin + 2 * used))
+        if free < needed { throw .notEnoughSpace(freeBytes: free, neededBytes: needed) }
+    }
+
+    /// Repeats the changes to keys that were already copied. Later keys are copied in their new state.
+    private func applyMissed(_ txn: OpaquePointer) throws(StoreError) {
+        for batch in missed {
+            let bytes = batch.bytes.rawSpan
+            for operation in batch.operations {
+                var code = MDB_SUCCESS
+                switch operation {
+                case .put(let table, let key, let value, let append):
+                    guard isCopied(table, bytes.extracting(key)) else { continue }
+                    code = unsafe copy.put(txn, table, bytes.extracting(key), bytes.extracting(value), append: append)
+                case .delete(let table, let key):
+                    guard isCopied(table, bytes.extracting(key)) else { continue }
+                    code = unsafe copy.delete(txn, table, bytes.extracting(key))
+                case .clear(let table): code = unsafe mdb_drop(txn, copy.dbi(table), 0)
+                // `complete` takes these from the source.
+                case .forget: break
+                }
+                try check(code, "write", copyPath)
+            }
+        }
+        missed = []
+    }
+
+    private func isCopied(_ table: StoreTable, _ key: RawSpan) -> Bool {
+        guard let position else { return true }
+        return table == position.table ? key.compare(position.key.rawSpan) < 0 : table.rawValue < position.table.rawValue
+    }
+
+    /// Appending in key order fills each page completely.
+    private func copyRecords(_ txn: OpaquePointer, budget: Int) throws(StoreError) {
+        let reader = try source.acquireReader()
+        defer { source.release(reader) }
+        var left = budget
+        while left > 0, let (table, from) = position {
+            var code = MDB_SUCCESS
+            var next: Bytes?
+            let walk = TableWalk(reader, table, from: from)
+            while walk.next({ key, value in
+                // A damaged record must not be written, because it would get a valid checksum.
+                if reader.hasMetDamage { return false }
+                if left <= 0 {
+                    next = Bytes(key)
+                    return false
+                }
+                left -= key.byteCount + value.byteCount
+                code = unsafe copy.put(txn, table, key, value, append: true)
+                return code == MDB_SUCCESS
+            }) {}
+            walk.finish()
+            if reader.hasMetDamage {
+                throw .damaged(path: source.path, what: "a record of table \(table.bucketName) is missing or does not match its checksum")
+            }
+            try check(code, "write", copyPath)
+            if let next {
+                position = (table, next)
+            } else {
+                position = StoreTable(rawValue: table.rawValue + 1).map { ($0, []) }
+            }
+        }
+    }
+
+    /// Compares the record counts, which reveals records that a damaged page has hidden, and carries over the saved index.
+    private func complete(_ txn: OpaquePointer, index: IndexMark.State) throws(StoreError) {
+        let forgotten = try IndexMark.forgotten(source)
+        try check(unsafe IndexMark.note(index, forgotten: forgotten, copy, txn), "write", copyPath)
+        let reader = try source.acquireReader()
+        defer { source.release(reader) }
+        for table in StoreTable.allCases {
+            var (expected, copied) = (MDB_stat(), MDB_stat())
+            try check(unsafe mdb_stat(reader.txn, source.dbi(table), &expected), "count", source.path)
+            try check(unsafe mdb_stat(txn, copy.dbi(table), &copied), "count", copyPath)
+            guard copied.ms_entries == expected.ms_entries else {
+                let what = "table \(table.bucketName) should have \(expected.ms_entries) records and has \(copied.ms_entries)"
+                reader.reportDamage(what)
+                throw .damaged(path: source.path, what: what)
+            }
+        }
+    }
+
+    // MARK: Replacing
+
+    /// Makes the complete copy the store's file. After `.storeFailed` it is unknown which of the two files a restart finds, so neither
+    /// may be written again.
+    func replaceSource() throws(DefragmentationError) {
+        invariant(position == nil && missed.isEmpty, "the copy has everything that was committed")
+        let path = source.path
+        let directory = unsafe open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+        guard directory >= 0 else { throw .copyFailed(.failed(call: "open", path: path, code: errno)) }
+        defer { close(directory) }
+        if case .fail(let errno) = Failpoint.storeDefragRename.hit() { throw .copyFailed(.failed(call: "rename", path: path, code: errno)) }
+        // The lock file holds no durable state: LMDB initializes it whenever the store is opened.
+        for (from, to) in [(Defragmentation.copyLockFile, "lock.mdb"), (Defragmentation.copyFile, Environment.dataFile)] {
+            guard unsafe renameat(directory, from, directory, to) == 0 else {
+                throw .copyFailed(.failed(call: "rename", path: path + "/" + from, code: errno))
+            }
+        }
+        if case .fail(let errno) = Failpoint.storeDefragRenamed.hit() {
+            throw .storeFailed(.failed(call: "fsync", path: path, code: errno))
+        }
+        guard fsync(directory) == 0 else { throw .storeFailed(.failed(call: "fsync", path: path, code: errno)) }
+    }
+}

@@ -1,0 +1,312 @@
+// A StoreView on a read transaction. Values are borrowed straight from the map.
+
+import CLMDB
+import Glibc
+import MVCC
+import Primitives
+
+package final class LMDBView: StoreView {
+    private let environment: Environment
+    private let reader: Reader
+    /// If false, the reader belongs to somebody who keeps it longer than this view.
+    private let ownsReader: Bool
+    /// After this many look-ups, the next record is tried first. Keys written one after the other are read this way, and such a
+    /// step costs a tenth of a search. A view with a single look-up never tries.
+    private var step = 1
+    private static let stepsAfterMiss = 16
+    /// The last keys that were looked up together are no neighbours.
+    private var isScattered = false
+    private var finder: (table: StoreTable, finder: RecordFinder?)?
+    private static let foundTogetherMin = 4
+
+    init(_ environment: Environment) throws(StoreError) {
+        self.environment = environment
+        reader = try environment.acquireReader()
+        ownsReader = true
+    }
+
+    init(_ environment: Environment, lent reader: Reader) {
+        self.environment = environment
+        self.reader = reader
+        ownsReader = false
+    }
+
+    deinit { if ownsReader { environment.release(reader) } }
+
+    package func get(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void) {
+        if key.byteCount >= LongKeys.prefixBytes { return getLong(table, key, body) }
+        guard key.byteCount > 0 else { return body(nil) }
+        var value = unsafe MDB_val()
+        // A cursor is faster, because it starts at its current page, and a range reads revisions that are close together.
+        let cursor = unsafe reader.takeCursor(table)
+        defer { unsafe reader.giveBack(cursor, table) }
+        if step == 0 {
+            if unsafe isNext(key, cursor, &value) { return body(reader.content(table, key, unsafe span(value))) }
+            step = LMDBView.stepsAfterMiss
+        } else {
+            step -= 1
+        }
+        let code = unsafe withValue(key) { key in unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET) }
+        if code == MDB_NOTFOUND { return body(nil) }
+        reader.mustSucceed(code, "read")
+        body(reader.content(table, key, unsafe span(value)))
+    }
+
+    /// Neighbours are read one after the other, and others found together.
+    package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
+        invariant(keyBytes > 0 && keyBytes < LongKeys.prefixBytes, "keys of \(keyBytes) bytes are looked up together")
+        let cursor = unsafe reader.takeCursor(table)
+        defer { unsafe reader.giveBack(cursor, table) }
+        var value = unsafe MDB_val()
+        var start = 0
+        while start < keys.byteCount {
+            if isScattered, keys.byteCount - start >= LMDBView.foundTogetherMin * keyBytes, let finder = finder(table) {
+                let end = min(keys.byteCount, start + RecordFinder.most * keyBytes)
+                let areNeighbours = finder.find(keys.extracting(start..<end), each: keyBytes) { i, stored in
+                    let key = keys.extracting(start + i * keyBytes..<start + (i + 1) * keyBytes)
+                    if let stored, let content = reader.intact(table, key, stored) { return body(content) }
+                    unsafe lookUp(table, key, cursor, body)
+                }
+                (isScattered, step, start) = (!areNeighbours, 1, end)
+                continue
+            }
+            let key = keys.extracting(start..<start + keyBytes)
+            start += keyBytes
+            if step == 0 {
+                if unsafe isNext(key, cursor, &value) {
+                    body(reader.content(table, key, unsafe span(value)))
+                    continue
+                }
+                (isScattered, step) = (true, LMDBView.stepsAfterMiss)
+            } else {
+                step -= 1
+            }
+            unsafe lookUp(table, key, cursor, body)
+        }
+    }
+
+    @unsafe
+    private func lookUp(_ table: StoreTable, _ key: RawSpan, _ cursor: OpaquePointer, _ body: (RawSpan?) -> Void) {
+        var value = unsafe MDB_val()
+        let code = unsafe withValue(key) { key in unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET) }
+        if code == MDB_NOTFOUND { return body(nil) }
+        reader.mustSucceed(code, "read")
+        body(reader.content(table, key, unsafe span(value)))
+    }
+
+    private func finder(_ table: StoreTable) -> RecordFinder? {
+        if let finder, finder.table == table { return finder.finder }
+        let made = reader.finder(table)
+        finder = (table, made)
+        return made
+    }
+
+    /// Whether the cursor's next record has this key.
+    @unsafe
+    private func isNext(_ key: RawSpan, _ cursor: OpaquePointer, _ value: inout MDB_val) -> Bool {
+        var found = unsafe MDB_val()
+        guard unsafe mdb_cursor_get(cursor, &found, &value, MDB_NEXT) == MDB_SUCCESS else { return false }
+        let next = unsafe span(found)
+        // Nearly all keys are those of revisions, which are compared without a loop.
+        guard key.byteCount == RevisionKey.putCount, next.byteCount == RevisionKey.putCount else { return next.elementsEqual(key) }
+        return next.eightBytes(at: 0) == key.eightBytes(at: 0) && next.eightBytes(at: 8) == key.eightBytes(at: 8)
+            && next[byte: 16] == key[byte: 16]
+    }
+
+    package func scan(
+        _ table: StoreTable, from: [UInt8], to: [UInt8]?, _ body: (_ key: RawSpan, _ value: RawSpan) -> Bool
+    ) {
+        let walk = TableWalk(reader, table, from: from)
+        defer { walk.finish() }
+        while walk.next({ key, value in
+            if let to, key.compare(to.rawSpan) >= 0 { return false }
+            return body(key, value)
+        }) {}
+    }
+
+    package func count(_ table: StoreTable) -> Int {
+        switch table {
+        case .authUsers, .authRoles:
+            // Long keys share records in these tables, so the keys have to be counted.
+            var count = 0
+            scan(table, from: [], to: nil) { _, _ in
+                count += 1
+                return true
+            }
+            return count
+        default: return reader.entries(table)
+        }
+    }
+
+    package func reportDamage(_ what: String) { reader.reportDamage(what) }
+
+    private func getLong(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void) {
+        var value = unsafe MDB_val()
+        let prefix = key.extracting(first: LongKeys.prefixBytes)
+        let code = unsafe withValue(prefix) { prefix in unsafe mdb_get(reader.txn, reader.dbi(table), &prefix, &value) }
+        if code == MDB_NOTFOUND { return body(nil) }
+        reader.mustSucceed(code, "read")
+        let pairs = LongKeys.decode(reader.content(table, prefix, unsafe span(value)))
+        guard let pair = pairs.first(where: { $0.key.rawSpan.elementsEqual(key) }) else { return body(nil) }
+        body(pair.value.rawSpan)
+    }
+}
+
+/// Walks a table in key order, one pair per call. Lists of long keys are taken apart on the way. Call `finish` at the end.
+///
+/// A damaged page can hide records. So the walk checks the layout of the pages that it passes, and the number of records if it covers the
+/// whole table. It reports a mismatch as damage, and ends there.
+@safe final class TableWalk {
+    private let reader: Reader
+    private let table: StoreTable
+    private let from: Bytes
+    @safe private let cursor: OpaquePointer
+    private var started = false
+    private var records = 0
+    /// The address of the current leaf, and the pages above it that were checked.
+    private var leaf: UInt = 0
+    private var checkedPath: [Int] = []
+    /// Only for revisions: the other tables are always walked completely.
+    private let finder: RecordFinder?
+    /// Turns an address into that of its page. Zero if the store's pages are larger than the system's, and so are not aligned.
+    private let pageMask: UInt
+    private var pairs: [LongKeys.Pair] = []
+    private var nextPair = 0
+    /// The part of the map in which the values were since pages were last released, and their total size.
+    private var touched: (low: UInt, high: UInt) = (.max, 0)
+    private var walkedBytes = 0
+    private var isLong = false
+    private var leaves: LeavesAhead?
+    /// Up to where the system was asked to read the file.
+    private var awaited: UInt = 0
+
+    /// Longer walks release the pages they have passed, and have the following ones read.
+    private static let residentBytesMax = 16 << 20
+    private static let aheadBytes: UInt = 16 << 20
+    /// A walk that has come so far will probably go on.
+    private static let shortBytes = 1 << 20
+
+    init(_ reader: Reader, _ table: StoreTable, from: Bytes) {
+        self.reader = reader
+        self.table = table
+        self.from = from
+        cursor = unsafe reader.takeCursor(table)
+        finder = table == .key ? reader.finder(table) : nil
+        pageMask = reader.pageBytes <= RecordFinder.systemPageBytes ? ~UInt(reader.pageBytes - 1) : 0
+    }
+
+    func finish() {
+        unsafe reader.giveBack(cursor, table)
+        if isLong { releasePages() }
+    }
+
+    /// In a walk through everything, the mapped pages would count as this process's memory. They stay in the system's cache, from
+    /// where later reads get them.
+    private func releasePages() {
+        let page = UInt(sysconf(Int32(_SC_PAGESIZE)))
+        let start = touched.low / page * page
+        // All values of a table are in the same read-only map, so everything between two of them is as well.
+        if touched.high > start, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
+            _ = unsafe madvise(first, Int(touched.high - start), MADV_DONTNEED)
+        }
+        touched = (.max, 0)
+        walkedBytes = 0
+    }
+
+    /// Values with pages of their own mostly follow each other in the file; steps back are to pages that were used again. The system itself
+    /// reads 128 KiB around a missing page, and the walk would wait for each of them.
+    private func readAhead(_ place: UInt) {
+        guard place + TableWalk.aheadBytes / 2 > awaited else { return }
+        let isNear = place < awaited + TableWalk.aheadBytes
+        let start = isNear ? awaited : place / TableWalk.aheadBytes * TableWalk.aheadBytes
+        awaited = start + TableWalk.aheadBytes
+        // After a leap, nobody knows yet whether the walk goes on from there.
+        if isNear, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
+            _ = unsafe madvise(first, Int(TableWalk.aheadBytes), MADV_WILLNEED)
+        }
+    }
+
+    /// False at the end, or when `body` returned false.
+    @inline(__always)
+    func next(_ body: (_ key: RawSpan, _ value: RawSpan) -> Bool) -> Bool {
+        if nextPair < pairs.count { return nextLong(body) }
+        if walkedBytes > TableWalk.residentBytesMax {
+            isLong = true
+            releasePages()
+        }
+        var key = unsafe MDB_val()
+        var value = unsafe MDB_val()
+        if !started, !checkStart() { return reportBadPage() }
+        let code = started ? unsafe mdb_cursor_get(cursor, &key, &value, MDB_NEXT) : unsafe start(&key, &value)
+        started = true
+        if code == MDB_NOTFOUND {
+            if from.isEmpty { checkCount() }
+            return false
+        }
+        reader.mustSucceed(code, "scan")
+        records += 1
+        let page = unsafe UInt(bitPattern: key.mv_data) & pageMask
+        if page != leaf, unsafe !enterLeaf(page, span(key)) { return reportBadPage() }
+        let place = unsafe UInt(bitPattern: value.mv_data)
+        unsafe touched = (min(touched.low, place), max(touched.high, place + UInt(value.mv_size)))
+        unsafe walkedBytes += value.mv_size
+        let found = unsafe span(key)
+        if isLong || walkedBytes > TableWalk.shortBytes {
+            if leaves == nil, let finder = finder ?? reader.finder(table) { leaves = LeavesAhead(finder, found) }
+            if unsafe value.mv_size < 2048 { leaves?.come(to: place) } else { readAhead(place) }
+        }
+        let content = reader.content(table, found, unsafe span(value))
+        if found.byteCount == LongKeys.prefixBytes {
+            pairs = LongKeys.decode(content).filter { !$0.key.lexicographicallyPrecedes(from) }
+            nextPair = 0
+            return pairs.isEmpty ? next(body) : nextLong(body)
+        }
+        return body(found, content)
+    }
+
+    /// LMDB would skip the page of the first record if that record is hidden.
+    private func checkStart() -> Bool {
+        let start = from
+        return checkPath(to: start.rawSpan)
+    }
+
+    private func checkPath(to key: RawSpan) -> Bool {
+        guard let finder, key.byteCount >= 8 else { return true }
+        return finder.isPathConsistent(to: key, checked: &checkedPath)
+    }
+
+    /// `page`: the address of the page in the map on which LMDB has found `key`.
+    @unsafe @inline(never)
+    private func enterLeaf(_ page: UInt, _ key: RawSpan) -> Bool {
+        leaf = page
+        guard let start = unsafe UnsafeRawPointer(bitPattern: page) else { return false }
+        return PageLayout.isConsistent(unsafe RawSpan(_unsafeStart: start, byteCount: reader.pageBytes)) && checkPath(to: key)
+    }
+
+    private func reportBadPage() -> Bool {
+        reader.reportDamage("a page of table \(table.bucketName) does not list the records that it holds")
+        return false
+    }
+
+    private func checkCount() {
+        let expected = reader.entries(table)
+        if records != expected { reader.reportDamage("table \(table.bucketName) should have \(expected) records and has \(records)") }
+    }
+
+    @inline(never)
+    private func nextLong(_ body: (_ key: RawSpan, _ value: RawSpan) -> Bool) -> Bool {
+        nextPair += 1
+        let pair = pairs[nextPair - 1]
+        return body(pair.key.rawSpan, pair.value.rawSpan)
+    }
+
+    @unsafe
+    private func start(_ key: inout MDB_val, _ value: inout MDB_val) -> Int32 {
+        if from.isEmpty { return unsafe mdb_cursor_get(cursor, &key, &value, MDB_FIRST) }
+        let start = from
+        return unsafe withValue(start.rawSpan.extracting(first: LongKeys.prefixBytes)) { prefix in
+            unsafe key = prefix
+            return unsafe mdb_cursor_get(cursor, &key, &value, MDB_SET_RANGE)
+        }
+    }
+}

@@ -1,0 +1,70 @@
+// Has the system read the pages that a long walk will come to. Pages are used again in any order, so neighbours in a table are all over the
+// file, and the walk would wait for the disk at each of them. The branches above say which leaves follow.
+
+import CLMDB
+import Glibc
+import MVCC
+import Primitives
+
+final class LeavesAhead {
+    /// These 16 MiB keep a disk busy.
+    private static let most = 4_096
+    private static let atOnce = 1_024
+
+    private let finder: RecordFinder
+    private var path: [(page: Int, next: Int)]
+    /// How many leaves the walk has not come to yet.
+    private var ahead = 0
+    private var page: UInt = 0
+
+    /// `key`: where the walk is.
+    init(_ finder: RecordFinder, _ key: RawSpan) {
+        self.finder = finder
+        path = key.byteCount >= 8 ? finder.path(to: key) : []
+    }
+
+    /// The walk has come to a record.
+    func come(to place: UInt) {
+        let page = place / UInt(finder.pageBytes)
+        if page == self.page { return }
+        self.page = page
+        ahead -= 1
+        if ahead <= Self.most - Self.atOnce { ask() }
+    }
+
+    private func ask() {
+        var leaves: [Int] = []
+        while leaves.count < Self.atOnce, let leaf = next() { leaves.append(leaf) }
+        if leaves.isEmpty { return ahead = .max }
+        ahead += leaves.count
+        leaves.sort()
+        var run = leaves[0]..<leaves[0]
+        for leaf in leaves {
+            if leaf != run.upperBound {
+                ask(run)
+                run = leaf..<leaf
+            }
+            run = run.lowerBound..<leaf + finder.pageBytes
+        }
+        ask(run)
+    }
+
+    private func ask(_ run: Range<Int>) {
+        _ = unsafe madvise(UnsafeMutableRawPointer(mutating: finder.map + run.lowerBound), run.count, MADV_WILLNEED)
+    }
+
+    /// The next leaf; nil at the end of the table.
+    func next() -> Int? {
+        while let (page, next) = path.last {
+            let child = finder.child(page, next)
+            if child == 0 {
+                path.removeLast()
+                continue
+            }
+            path[path.count - 1].next += 1
+            if path.count == finder.depth - 1 { return child }
+            path.append((child, 0))
+        }
+        return nil
+    }
+}

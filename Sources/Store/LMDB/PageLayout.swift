@@ -1,0 +1,32 @@
+// Record checksums cannot show that a record is absent, and one flipped bit in a page's `lower` field hides its last records. LMDB
+// keeps the nodes of a page packed against its end, so the nodes that the page lists must exactly fill the space from `upper` on.
+// `StorePages` describes the format.
+
+import Primitives
+
+enum PageLayout {
+    /// Whether a branch or leaf page lists exactly the nodes that it contains. The bytes may be arbitrary.
+    static func isConsistent(_ page: RawSpan) -> Bool {
+        func number(_ offset: Int) -> Int { Int(page.number(offset, UInt16.self)) }
+        let (kind, lower, upper) = (number(10), number(12), number(14))
+        let isLeaf = kind == Int(StorePages.leaf)
+        guard isLeaf || kind == Int(StorePages.branch), lower > StorePages.headBytes, lower % 2 == 0, lower <= upper,
+            upper <= page.byteCount
+        else { return false }
+        var (slot, total) = (StorePages.headBytes, 0)
+        while slot < lower {
+            let node = number(slot)
+            guard node >= upper, node + 8 <= page.byteCount else { return false }
+            var size = 8 + number(node + 6)
+            if isLeaf {
+                let flags = number(node + 4)
+                guard flags <= Int(StorePages.valueIsTree) else { return false }
+                size += flags == Int(StorePages.valueIsElsewhere) ? 8 : number(node) | number(node + 2) << 16
+            }
+            guard node + size <= page.byteCount else { return false }
+            total += size + size % 2
+            slot += 2
+        }
+        return total == page.byteCount - upper
+    }
+}

@@ -1,0 +1,271 @@
+// Finds many records of a table together. LMDB finds one after the other and waits for memory several times each: for a page of the tree,
+// for the keys on it, for the page below. Here sixteen searches go down the tree side by side, so that the processor fetches the pages of
+// the others while it looks through one:
+//
+//     root      16 searches, ask for 16 pages
+//     branch    16 searches, a step of each at a time, ask for 16 pages
+//     leaf      16 searches, ask for 16 values
+//
+// It is only a quicker way. What it does not find is looked up by LMDB, so it has to be careful but not complete.
+//
+// This file reads LMDB's map on its own (`StorePages` describes the pages). What makes it sound: the map stays where it is while there is
+// a reader, pages that a reader can see do not change, and each number from a page is compared with the size of the page or of the file
+// before it becomes an address.
+
+import CLMDB
+import Glibc
+import MVCC
+import Primitives
+
+@safe struct RecordFinder {
+    /// How many searches take place together.
+    static let most = 16
+
+    private static let headBytes = 16
+    static let (branch, leaf): (UInt16, UInt16) = (1, 2)
+    private static let valueIsElsewhere: UInt16 = 1
+    private static let treeBytes = 48
+    private static let lineBytes = 64
+    /// The processor cannot fetch sixteen whole values at once. It is asked for the rest of each while the one before is read, and goes on
+    /// by itself with longer ones.
+    private static let firstLines = 2
+    private static let linesMost = 24
+    /// The map begins at a multiple of this.
+    static let systemPageBytes = sysconf(Int32(_SC_PAGESIZE))
+
+    private struct Search {
+        var page: Int
+        /// The first eight bytes of the key, in the order of keys.
+        var prefix: UInt64
+        var value = 0
+        var valueBytes = -1
+        /// Where the record is on its page.
+        var place = -2
+        /// The children among which it goes on, while the searches take their steps together.
+        var low = 0
+        var high = 0
+    }
+
+    @safe let map: UnsafeRawPointer
+    let pageBytes: Int
+    private let pageCount: Int
+    private let root: Int
+    let depth: Int
+
+    /// Nil for an empty table.
+    init?(_ txn: OpaquePointer, _ main: MDB_dbi, _ table: StoreTable, pageBytes: Int, pageCount: Int) {
+        var record = unsafe MDB_val()
+        let name = Bytes(table.bucketName.utf8)
+        let code = unsafe withValue(name.rawSpan) { key in unsafe mdb_get(txn, main, &key, &record) }
+        guard code == MDB_SUCCESS, let tree = unsafe record.mv_data, unsafe record.mv_size == RecordFinder.treeBytes else { return nil }
+        // A store from a machine with larger pages has them in places where they cannot be recognised.
+        guard pageBytes <= RecordFinder.systemPageBytes else { return nil }
+        // The record is on a page, and each page begins with its number.
+        let place = Int(bitPattern: tree) & (pageBytes - 1)
+        let page = unsafe UnsafeRawPointer(tree) - place
+        let number = unsafe page.load(as: Int.self)
+        guard number >= 0, number < pageCount else { return nil }
+        unsafe map = page - number * pageBytes
+        depth = unsafe Int(tree.loadUnaligned(fromByteOffset: 6, as: UInt16.self))
+        root = unsafe tree.loadUnaligned(fromByteOffset: 40, as: Int.self)
+        self.pageBytes = pageBytes
+        self.pageCount = pageCount
+        guard root > 1, root < pageCount, depth > 0, depth < 32 else { return nil }
+    }
+
+    /// Finds keys of one length, at most `most`. `body` gets the number of each and what is stored, or nil if LMDB has to look it up.
+    /// True when most of them are neighbours.
+    func find(_ keys: RawSpan, each keyBytes: Int, _ body: (Int, RawSpan?) -> Void) -> Bool {
+        let count = keys.byteCount / keyBytes
+        invariant(count <= RecordFinder.most && keyBytes >= 8, "so many keys are found together")
+        var searches = InlineArray<16, Search>(repeating: Search(page: root * pageBytes, prefix: 0))
+        for i in 0..<count {
+            searches[i].prefix = unsafe keys.unsafeLoadUnaligned(fromByteOffset: i &* keyBytes, as: UInt64.self).bigEndian
+        }
+        for level in 1..<depth {
+            // The few pages of the two top levels stay in the processor's cache.
+            if level > 2 {
+                descendTogether(&searches, count, keys, keyBytes)
+                continue
+            }
+            for i in 0..<count where searches[i].page > 0 {
+                searches[i].page = child(searches[i], keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes))
+                ask(searches[i].page)
+            }
+        }
+        for i in 0..<count where searches[i].page > 0 { askForKeys(searches[i].page) }
+        var neighbours = 0
+        for i in 0..<count where searches[i].page > 0 {
+            findRecord(&searches[i], keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes))
+            if i > 0, searches[i].place == searches[i &- 1].place &+ 1 || searches[i].place == 0 { neighbours &+= 1 }
+        }
+        for i in 0..<count {
+            if i &+ 1 < count { askForValue(searches[i &+ 1], lines: RecordFinder.firstLines..<RecordFinder.linesMost) }
+            let found = searches[i]
+            body(i, found.valueBytes < 0 ? nil : unsafe RawSpan(_unsafeStart: map + found.value, byteCount: found.valueBytes))
+        }
+        return neighbours > count / 2
+    }
+
+    /// Each step of a binary search waits for memory. While one search waits for its next key, the others compare theirs.
+    private func descendTogether(_ searches: inout InlineArray<16, Search>, _ count: Int, _ keys: RawSpan, _ keyBytes: Int) {
+        for i in 0..<count {
+            let page = searches[i].page
+            (searches[i].low, searches[i].high) = (0, page > 0 ? self.count(page, RecordFinder.branch) : 0)
+            for line in 1..<(RecordFinder.headBytes &+ 2 &* searches[i].high) / RecordFinder.lineBytes &+ 2 {
+                ask(page &+ line &* RecordFinder.lineBytes)
+            }
+        }
+        for i in 0..<count where searches[i].high > 1 { askForNode(searches[i].page, searches[i].high / 2) }
+        var goesOn = true
+        while goesOn {
+            goesOn = false
+            for i in 0..<count where searches[i].high &- searches[i].low > 1 {
+                var search = searches[i]
+                narrow(search.page, search.prefix, keys.extracting(i &* keyBytes..<i &* keyBytes &+ keyBytes), &search.low, &search.high)
+                askForNode(search.page, (search.low &+ search.high) / 2)
+                (searches[i], goesOn) = (search, true)
+            }
+        }
+        for i in 0..<count where searches[i].page > 0 {
+            searches[i].page = child(searches[i].page, searches[i].low)
+            ask(searches[i].page)
+        }
+    }
+
+    // MARK: Pages, by their offsets in the map; 0 for none
+
+    private func number16(_ offset: Int) -> UInt16 { unsafe map.load(fromByteOffset: offset, as: UInt16.self) }
+
+    private func ask(_ offset: Int) { unsafe covey_prefetch(map + offset) }
+
+    private func page(_ number: Int) -> Int { number > 1 && number < pageCount ? number &* pageBytes : 0 }
+
+    /// The number of records or children on a page; 0 when it is not of this kind.
+    func count(_ page: Int, _ kind: UInt16) -> Int {
+        let lower = Int(number16(page &+ 12))
+        guard number16(page &+ 10) & 7 == kind, lower >= RecordFinder.headBytes, lower <= pageBytes else { return 0 }
+        return (lower &- RecordFinder.headBytes) / 2
+    }
+
+    /// Where a node begins, from the start of the page. Its head and its key are on the page.
+    private func node(_ page: Int, _ i: Int) -> Int? {
+        let offset = Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))
+        guard offset >= RecordFinder.headBytes, offset & 1 == 0, offset &+ 8 <= pageBytes else { return nil }
+        return offset &+ 8 &+ Int(number16(page &+ offset &+ 6)) <= pageBytes ? offset : nil
+    }
+
+    /// Less than zero when the node's key comes before this one.
+    private func compare(_ node: Int, _ prefix: UInt64, _ key: RawSpan) -> Int {
+        let count = Int(number16(node &+ 6))
+        if count >= 8 {
+            let other = unsafe map.loadUnaligned(fromByteOffset: node &+ 8, as: UInt64.self).bigEndian
+            if other != prefix { return other < prefix ? -1 : 1 }
+        }
+        return unsafe RawSpan(_unsafeStart: map + node + 8, byteCount: count).compare(key)
+    }
+
+    /// The page below that may have the key.
+    private func child(_ search: Search, _ key: RawSpan) -> Int { child(search.page, place(search.page, search.prefix, key)) }
+
+    /// The number of the child that may have the key.
+    private func place(_ page: Int, _ prefix: UInt64, _ key: RawSpan) -> Int {
+        var (low, high) = (0, count(page, RecordFinder.branch))
+        while high &- low > 1 { narrow(page, prefix, key, &low, &high) }
+        return low
+    }
+
+    /// Halves the children that may have the key. The first child has everything before the second one's key, and no key of its own.
+    @inline(__always)
+    private func narrow(_ page: Int, _ prefix: UInt64, _ key: RawSpan, _ low: inout Int, _ high: inout Int) {
+        let middle = (low &+ high) / 2
+        // On a damaged page the search ends at any child. If that does not have the key, LMDB looks for it.
+        guard let node = node(page, middle) else { return high = low &+ 1 }
+        if compare(page &+ node, prefix, key) <= 0 { low = middle } else { high = middle }
+    }
+
+    func child(_ page: Int, _ i: Int) -> Int {
+        guard i < count(page, RecordFinder.branch), let node = node(page, i) else { return 0 }
+        let words = (number16(page &+ node), number16(page &+ node &+ 2), number16(page &+ node &+ 4))
+        return self.page(Int(words.0) | Int(words.1) << 16 | Int(words.2) << 32)
+    }
+
+    /// The branches above the leaf that may have a key of at least eight bytes, and the number of the next child of each.
+    func path(to key: RawSpan) -> [(page: Int, next: Int)] {
+        let prefix = key.eightBytes(at: 0).bigEndian
+        var (path, page) = ([(page: Int, next: Int)](), root * pageBytes)
+        while path.count < depth - 1, page > 0 {
+            let place = place(page, prefix, key)
+            path.append((page, place + 1))
+            page = child(page, place)
+        }
+        return path
+    }
+
+    /// Whether the pages from the root to the leaf that may have a key of at least eight bytes are consistent.
+    /// - Parameter checked: the last page checked on each level, which is skipped.
+    func isPathConsistent(to key: RawSpan, checked: inout [Int]) -> Bool {
+        if checked.isEmpty { checked = [Int](repeating: 0, count: depth) }
+        let prefix = key.eightBytes(at: 0).bigEndian
+        var page = root * pageBytes
+        for level in 0..<depth {
+            if level > 0 { page = child(page, place(page, prefix, key)) }
+            guard page > 0 else { return false }
+            if checked[level] == page { continue }
+            guard PageLayout.isConsistent(unsafe RawSpan(_unsafeStart: map + page, byteCount: pageBytes)) else { return false }
+            checked[level] = page
+        }
+        return true
+    }
+
+    /// Large records are few on a page, and each begins on a line of its own.
+    private func askForKeys(_ page: Int) {
+        let count = count(page, RecordFinder.leaf)
+        for i in 0..<min(count, 4) { askForNode(page, count <= 4 ? i : count / 4 &* i) }
+    }
+
+    /// `i` is less than the page's count. The node is not checked, because that would wait for it; to ask for any address does no harm.
+    private func askForNode(_ page: Int, _ i: Int) { ask(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
+
+    private func askForValue(_ search: Search, lines: Range<Int>) {
+        for line in lines {
+            if line &* RecordFinder.lineBytes > search.valueBytes { return }
+            ask(search.value &+ line &* RecordFinder.lineBytes)
+        }
+    }
+
+    private func findRecord(_ search: inout Search, _ key: RawSpan) {
+        let page = search.page
+        var (low, high) = (0, count(page, RecordFinder.leaf))
+        while low < high {
+            let middle = (low &+ high) / 2
+            guard let node = node(page, middle) else { return }
+            let order = compare(page &+ node, search.prefix, key)
+            if order == 0 {
+                search.place = middle
+                return findValue(&search, node)
+            }
+            if order < 0 { low = middle &+ 1 } else { high = middle }
+        }
+    }
+
+    private func findValue(_ search: inout Search, _ node: Int) {
+        let place = search.page &+ node
+        let count = Int(number16(place)) | Int(number16(place &+ 2)) << 16
+        let value = node &+ 8 &+ Int(number16(place &+ 6))
+        switch number16(place &+ 4) {
+        case 0:
+            guard value &+ count <= pageBytes else { return }
+            search.value = search.page &+ value
+        case RecordFinder.valueIsElsewhere:
+            guard value &+ 8 <= pageBytes else { return }
+            let number = unsafe map.loadUnaligned(fromByteOffset: search.page &+ value, as: Int.self)
+            let first = page(number)
+            guard first > 0, (RecordFinder.headBytes &+ count) / pageBytes < pageCount &- number else { return }
+            search.value = first &+ RecordFinder.headBytes
+        default: return
+        }
+        search.valueBytes = count
+        askForValue(search, lines: 0..<RecordFinder.firstLines)
+    }
+}

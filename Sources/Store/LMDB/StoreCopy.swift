@@ -1,0 +1,25 @@
+// Copies a store record by record into a new one, without the free pages.
+
+import MVCC
+import Primitives
+
+package enum StoreCopy {
+    /// `sums`: whether the new store gets checksums. Damaged records are not copied, because they would look good afterwards.
+    package static func write(_ path: String, to new: String, sums: Bool) throws(StoreError) {
+        let store = try LMDBStore.open(path)
+        let view = store.view()
+        let load = try BulkLoad(new, sums: sums)
+        for table in StoreTable.allCases {
+            // In these tables, long names share records, so later pairs may change earlier records.
+            let appends = table != .authUsers && table != .authRoles
+            var failure: StoreError?
+            view.scan(table, from: [], to: nil) { key, value in
+                do throws(StoreError) { try load.put(table, key, value, append: appends) } catch { failure = error }
+                return failure == nil && store.damage.isEmpty
+            }
+            if let failure { throw failure }
+            if let damage = store.damage.first { throw .damaged(path: path, what: damage.what) }
+        }
+        try load.finish()
+    }
+}

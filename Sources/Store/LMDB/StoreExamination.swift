@@ -1,0 +1,173 @@
+// Looks through a whole store that nobody has opened, and sorts what it finds by who can help: single revisions can be fetched from
+// another member, everything else takes a whole store. It never trips over damage; see `StorePages`.
+
+import MVCC
+import Primitives
+
+/// Damaged revisions between two good ones.
+package struct DamagedRevisions: Sendable, Equatable {
+    /// The good key before them; nil at the beginning of the table.
+    package var after: Bytes?
+    /// The good key behind them; nil at the end.
+    package var before: Bytes?
+    package var keys: [Bytes]
+}
+
+package struct StoreFindings: Sendable, Equatable {
+    package var records = 0
+    package var revisions: [DamagedRevisions] = []
+    /// What only another store can mend.
+    package var rest: String?
+    /// Why one of the damaged revisions cannot be decoded.
+    var undecodable: String?
+    /// The records of members that could be read.
+    package var members: [Bytes] = []
+    /// Without checksums only the structure of the file can be judged.
+    package var hasSums = true
+
+    package var isGood: Bool { revisions.isEmpty && rest == nil }
+
+    /// Why no member could start on the store even with new checksums; nil when an operator can accept the damage.
+    package var unacceptable: String? { rest ?? undecodable }
+
+    /// What is wrong, in one line.
+    package var summary: String {
+        if let rest { return rest }
+        let count = revisions.reduce(0) { $0 + $1.keys.count }
+        let names = revisions.lazy.flatMap(\.keys).prefix(5).map { key in
+            RevisionKey.decode(key.rawSpan).map { "\($0.revision)" } ?? Hexadecimal.encode(key)
+        }
+        return "\(count == 1 ? "revision" : "\(count) revisions:") \(names.joined(separator: ", "))\(count > 5 ? ", ..." : "")"
+    }
+}
+
+package enum StoreExamination {
+    /// With more damaged places than this, a whole store is quicker and safer.
+    private static let placesMax = 1000
+
+    /// `alive`: called now and then, because a large store takes a while.
+    package static func run(_ folder: String, alive: () -> Void = {}) -> StoreFindings {
+        var findings = StoreFindings()
+        do throws(StoreError) {
+            let pages = try StorePages(folder + "/" + Environment.dataFile, bypassingCache: false)
+            do throws(PageDamage) { try examine(pages, &findings, alive) } catch { findings.rest = "\(error)" }
+        } catch { findings.rest = "\(error)" }
+        return findings
+    }
+
+    private static func examine(_ pages: StorePages, _ findings: inout StoreFindings, _ alive: () -> Void) throws(PageDamage) {
+        let mark = try pages.newestCompleteMark()
+        var taken = PageSet(mark.lastPage + 1)
+        try markFree(pages, mark, &taken)
+        findings.hasSums = try hasSums(pages, mark)
+        let used = Taken(taken)
+        pages.visit = { used.set.add($0, $1) }
+        let tables = try pages.tables(mark)
+        for table in StoreTable.allCases {
+            // What is wrong with one table says nothing about the others.
+            do throws(PageDamage) {
+                guard let tree = tables[table.bucketName] else { throw PageDamage(page: 0, what: "has no table \(table.bucketName)") }
+                try examine(table, tree, pages, &findings, alive)
+            } catch { findings.rest = findings.rest ?? "\(error)" }
+        }
+    }
+
+    private static func decodingFailure(_ key: RawSpan, _ stored: RawSpan) -> String? {
+        var check = RevisionCheck()
+        let value = stored.extracting(first: max(0, stored.byteCount - RecordSum.byteCount))
+        do throws(RestoreError) { _ = try check.decode(key, value) } catch { return error.cause }
+        return nil
+    }
+
+    /// `PageSet` for a closure that outlives this call.
+    private final class Taken {
+        var set: PageSet
+        init(_ set: PageSet) { self.set = set }
+    }
+
+    private static func hasSums(_ pages: StorePages, _ mark: StorePages.Mark) throws(PageDamage) -> Bool {
+        var format: Bytes?
+        try pages.walk(mark.tables) { key, value, _ in
+            if Bytes(key) == Environment.formatKey { format = Bytes(value) }
+            return true
+        }
+        guard let format, let number = Environment.formats.firstIndex(of: String(decoding: format, as: UTF8.self)) else {
+            throw PageDamage(page: 0, what: "does not say which format the store has")
+        }
+        return number > 0
+    }
+
+    /// LMDB writes to free pages. One that is free and in use would be lost with the next write.
+    private static func markFree(_ pages: StorePages, _ mark: StorePages.Mark, _ taken: inout PageSet) throws(PageDamage) {
+        for page in try pages.freePages(mark) {
+            guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "is twice in the list of free pages") }
+        }
+    }
+
+    private static func examine(
+        _ table: StoreTable, _ tree: StorePages.Tree, _ pages: StorePages, _ findings: inout StoreFindings, _ alive: () -> Void
+    ) throws(PageDamage) {
+        // The memory of these bytes is used again for each record.
+        var last: Bytes = []
+        var open: DamagedRevisions?
+        var wrong: Bytes?
+        var found = findings
+        try pages.walk(tree) { key, stored, _ in
+            found.records += 1
+            if found.records % 100_000 == 0 { alive() }
+            guard !found.hasSums || RecordSum.opened(table, key, stored) != nil else {
+                if table != .key || found.revisions.count >= placesMax {
+                    wrong = Bytes(key)
+                    return false
+                }
+                open = open ?? DamagedRevisions(after: last.isEmpty ? nil : last, before: nil, keys: [])
+                open?.keys.append(Bytes(key))
+                if found.undecodable == nil { found.undecodable = decodingFailure(key, stored) }
+                return true
+            }
+            if table == .members {
+                found.members.append(Bytes(stored.extracting(first: stored.byteCount - (found.hasSums ? RecordSum.byteCount : 0))))
+            }
+            if table == .key {
+                last.removeAll(keepingCapacity: true)
+                last.append(key)
+                if var closed = open {
+                    closed.before = last
+                    found.revisions.append(closed)
+                    open = nil
+                }
+            }
+            return true
+        }
+        if let open { found.revisions.append(open) }
+        findings = found
+        guard let wrong else { return }
+        findings.rest =
+            findings.rest
+            ?? (table == .key
+                ? "more than \(placesMax) places in the table of keys"
+                : "record \(Hexadecimal.encode(wrong)) of table \(table.bucketName) does not fit its checksum")
+    }
+}
+
+/// A set of page numbers.
+struct PageSet {
+    private var words: [UInt64]
+    private let count: Int
+
+    init(_ count: Int) {
+        self.count = count
+        words = [UInt64](repeating: 0, count: count / 64 + 1)
+    }
+
+    /// False when one of the pages is in the set already, or cannot be in any.
+    mutating func add(_ page: Int, _ length: Int) -> Bool {
+        guard page >= 0, length > 0, length <= count, page <= count - length else { return false }
+        for number in page..<page + length {
+            let bit: UInt64 = 1 << UInt64(number % 64)
+            guard words[number / 64] & bit == 0 else { return false }
+            words[number / 64] |= bit
+        }
+        return true
+    }
+}

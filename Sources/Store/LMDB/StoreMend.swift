@@ -1,0 +1,83 @@
+// Two stores of one cluster hold the same record for each revision, to the byte. So a damaged one can be replaced by another
+// member's.
+
+import CLMDB
+import MVCC
+import Primitives
+
+extension LMDBStore {
+    /// The records of the table of keys with from <= key < to, for another member. Nil when they are damaged here, too, or are more
+    /// than `bytesMax`.
+    package func revisions(from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
+        try environment.revisions(from: from, to: to, bytesMax: bytesMax)
+    }
+}
+
+extension Environment {
+    fileprivate func revisions(from: Bytes, to: Bytes, bytesMax: Int, takesDamaged: Bool = false) throws(StoreError) -> Bytes? {
+        let reader = try acquireReader()
+        defer { release(reader) }
+        reader.isWary = true
+        var pairs: [LongKeys.Pair] = []
+        var (bytes, isUsable) = (0, true)
+        let walk = TableWalk(reader, .key, from: from)
+        while walk.next({ key, value in
+            // Damage in the record that ends the range does not matter.
+            if key.compare(to.rawSpan) >= 0 { return false }
+            bytes += key.byteCount + value.byteCount
+            isUsable = bytes <= bytesMax && (takesDamaged || !reader.hasMetDamage)
+            if isUsable { pairs.append(LongKeys.Pair(key: Bytes(key), value: Bytes(value))) }
+            return isUsable
+        }) {}
+        walk.finish()
+        return isUsable ? LongKeys.encode(pairs) : nil
+    }
+}
+
+extension DamagedRevisions {
+    /// What to ask another member for: the keys from the first one to before the second.
+    package var range: (from: Bytes, to: Bytes) { ((after.map { $0 + [0] }) ?? [], before ?? (keys.last ?? []) + [0]) }
+
+    /// Whether the answer has just the revisions that are damaged. One that was compacted here or there only is no match.
+    package func isMended(by list: Bytes) -> Bool { LongKeys.decode(list.rawSpan).map(\.key) == keys }
+}
+
+/// For a store that is not open, and whose structure `StoreExamination` has found intact.
+package enum StoreMend {
+    /// The same as `LMDBStore.revisions`. Members that are damaged in different places repair each other with it.
+    package static func revisions(in directory: String, from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
+        try Environment(directory, mapBytes: StoreOptions().mapBytes, creating: false).revisions(from: from, to: to, bytesMax: bytesMax)
+    }
+
+    /// Gives damaged records new checksums, so that their present bytes count as correct. Only an operator may decide that.
+    package static func accept(_ damaged: [DamagedRevisions], in directory: String) throws(StoreError) {
+        try write(records(damaged, in: directory), into: directory)
+    }
+
+    private static func records(_ damaged: [DamagedRevisions], in directory: String) throws(StoreError) -> [Bytes] {
+        let environment = try Environment(directory, mapBytes: StoreOptions().mapBytes, creating: false)
+        var lists: [Bytes] = []
+        for gap in damaged {
+            let list = try environment.revisions(from: gap.range.from, to: gap.range.to, bytesMax: .max, takesDamaged: true)
+            guard let list, gap.isMended(by: list) else { throw .damaged(path: directory, what: "damaged revisions are out of order") }
+            lists.append(list)
+        }
+        return lists
+    }
+
+    /// Writes other members' records over damaged ones, all or none. The store must not be open.
+    package static func write(_ lists: [Bytes], into folder: String) throws(StoreError) {
+        let environment = try Environment(folder, mapBytes: StoreOptions().mapBytes, creating: false)
+        let txn = unsafe try environment.begin(write: true)
+        for list in lists {
+            for pair in LongKeys.decode(list.rawSpan) {
+                let code = unsafe environment.put(txn, .key, pair.key.rawSpan, pair.value.rawSpan, append: false)
+                guard code == MDB_SUCCESS else {
+                    unsafe mdb_txn_abort(txn)
+                    throw .failed(call: "mend", path: folder, code: code)
+                }
+            }
+        }
+        unsafe try check(mdb_txn_commit(txn), "mend", folder)
+    }
+}

@@ -1,0 +1,337 @@
+// Reads LMDB's file page by page and believes nothing in it. LMDB itself trusts its pages: a flipped bit in one of them can end the
+// process, or lead it into another page. This reader finds such a page and says what is wrong with it (LMDB 0.9, 64 bits):
+//
+//     page      number u64, pad u16, flags u16, lower u16, upper u16, { offset of a node u16 }...      nodes grow from the end
+//     overflow  number u64, pad u16, flags u16, pages u32, the value
+//     node      size or child, low u16, high u16; flags u16; key bytes u16; key; value, or the number of its first overflow page
+//     tree      pad u32, flags u16, depth u16, branch, leaf and overflow pages u64, entries u64, root u64
+//     mark      (pages 0 and 1, after the head) magic u32, version u32, address u64, map u64, 2 trees, last page u64, transaction u64
+//
+// It can read past the page cache, because only the disk knows what is on the disk.
+
+import CLinux
+import Glibc
+import MVCC
+import Primitives
+
+struct PageDamage: Error, CustomStringConvertible {
+    var page: Int
+    var what: String
+    var description: String { "page \(page) \(what)" }
+}
+
+final class StorePages {
+    struct Tree {
+        var root: UInt64
+        var depth: Int
+        var entries: UInt64
+        /// LMDB's flags for the order of keys, duplicates and a fixed map address.
+        var flags: UInt16
+        /// LMDB's mark of an empty tree.
+        var isEmpty: Bool { root == .max }
+    }
+
+    /// One of the two marks from which everything can be found.
+    struct Mark {
+        var transaction: Int
+        var lastPage: Int
+        var free: Tree
+        var tables: Tree
+    }
+
+    static let headBytes = 16
+    static let (branch, leaf, overflow): (UInt16, UInt16, UInt16) = (1, 2, 4)
+    static let (valueIsElsewhere, valueIsTree): (UInt16, UInt16) = (1, 2)
+    private static let (meta, integerKeys): (UInt16, UInt16) = (8, 8)
+    private static let treeBytes = 48
+
+    private let path: String
+    private let descriptor: Int32
+    private var bypassesCache: Bool
+    private var windows: [Window] = []
+    private var nextWindow = 0
+    private var fileBytes = 0
+    private(set) var pageBytes = 4096
+    /// Called for each page that is read as a part of a tree. Returns false when it may not be one.
+    var visit: (_ page: Int, _ count: Int) -> Bool = { _, _ in true }
+
+    init(_ path: String, bypassingCache: Bool) throws(StoreError) {
+        self.path = path
+        descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
+        guard descriptor >= 0 else { throw .failed(call: "open", path: path, code: errno) }
+        // Where that fails, as in memory, the cache is all there is.
+        bypassesCache = bypassingCache && covey_bypass_cache(descriptor, 1) == 0
+        forget()
+    }
+
+    deinit { close(descriptor) }
+
+    /// Whether `other` is a descriptor of the same file.
+    func isSameFile(as other: Int32) throws(StoreError) -> Bool {
+        var (own, others) = (stat(), stat())
+        guard unsafe fstat(descriptor, &own) == 0, unsafe fstat(other, &others) == 0 else {
+            throw .failed(call: "stat", path: path, code: errno)
+        }
+        return own.st_dev == others.st_dev && own.st_ino == others.st_ino
+    }
+
+    // MARK: Bytes
+
+    /// A part of the file. Its memory is aligned for reads past the cache.
+    @safe private final class Window {
+        static let byteCount = 64 << 10
+        @safe let memory = UnsafeMutableRawBufferPointer.allocate(byteCount: byteCount, alignment: 4096)
+        var start = -1
+        var filled = 0
+
+        deinit { unsafe memory.deallocate() }
+    }
+    private static let windowsMax = 32
+
+    /// Forgets what was read. What is written afterwards is only seen by later reads.
+    func forget() {
+        for window in windows { window.start = -1 }
+        var status = stat()
+        fileBytes = unsafe fstat(descriptor, &status) == 0 ? Int(status.st_size) : 0
+    }
+
+    private func window(at offset: Int, page: Int) throws(PageDamage) -> Window {
+        let start = offset / Window.byteCount * Window.byteCount
+        if let known = windows.first(where: { $0.start == start }) { return known }
+        if windows.count < StorePages.windowsMax { windows.append(Window()) }
+        let window = windows[nextWindow % windows.count]
+        nextWindow = (nextWindow + 1) % StorePages.windowsMax
+        window.start = -1
+        window.filled = 0
+        while window.filled < Window.byteCount {
+            let count = unsafe pread(
+                descriptor, window.memory.baseAddress! + window.filled, Window.byteCount - window.filled, off_t(start + window.filled))
+            if count < 0 {
+                if errno == EINTR { continue }
+                if errno == EINVAL, bypassesCache {
+                    // The disk wants larger blocks than these.
+                    bypassesCache = covey_bypass_cache(descriptor, 0) != 0
+                    continue
+                }
+                throw PageDamage(page: page, what: "cannot be read: \(unsafe String(cString: strerror(errno)))")
+            }
+            window.filled += count
+            // A read past the cache can only continue at a whole block.
+            if count == 0 || window.filled % 4096 != 0 { break }
+        }
+        window.start = start
+        return window
+    }
+
+    private func read(_ page: Int, _ count: Int) throws(PageDamage) -> Bytes {
+        var bytes: Bytes = []
+        bytes.reserveCapacity(count)
+        var offset = page * pageBytes
+        while bytes.count < count {
+            let window = try window(at: offset, page: page)
+            let first = offset - window.start
+            let length = min(count - bytes.count, window.filled - first)
+            guard length > 0 else { throw PageDamage(page: page, what: "is in use, but the file is truncated at \(fileBytes) bytes") }
+            unsafe bytes.append(contentsOf: UnsafeRawBufferPointer(rebasing: window.memory[first..<first + length]))
+            offset += length
+        }
+        return bytes
+    }
+
+    // MARK: Marks
+
+    /// The mark of a transaction, or the newest one. Nil when the mark has been replaced.
+    func mark(of transaction: Int? = nil) throws(PageDamage) -> Mark? {
+        // LMDB refuses the file unless both are valid.
+        let both = [try readMark(0), try readMark(1)]
+        guard let transaction else { return both.max { $0.transaction < $1.transaction } }
+        return both[transaction & 1].transaction == transaction ? both[transaction & 1] : nil
+    }
+
+    /// The newest mark, after checking that the file contains every page that is in use.
+    ///
+    /// A valid file may end before the mark's last page: LMDB never writes a page that one transaction both allocates and frees. Such
+    /// pages are in the free list, which tells them apart from pages lost to truncation.
+    func newestCompleteMark() throws(PageDamage) -> Mark {
+        guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40, mark.free.flags == StorePages.integerKeys,
+            mark.tables.flags == 0
+        else {
+            throw PageDamage(page: 0, what: "does not say where the data is")
+        }
+        let firstMissing = fileBytes / pageBytes
+        if firstMissing > mark.lastPage { return mark }
+        let free = Set(try freePages(mark).lazy.filter { $0 >= firstMissing })
+        if let used = (firstMissing...mark.lastPage).first(where: { !free.contains($0) }) {
+            throw PageDamage(page: used, what: "is in use, but the file is truncated at \(fileBytes) bytes")
+        }
+        return mark
+    }
+
+    /// The page numbers in LMDB's free list, in no particular order.
+    func freePages(_ mark: Mark) throws(PageDamage) -> [Int] {
+        var pages: [Int] = []
+        var isWellFormed = true
+        try walk(mark.free, numbers: true) { _, list, _ in
+            let count = list.byteCount >= 8 ? Int(truncatingIfNeeded: list.number(0, UInt64.self)) : -1
+            isWellFormed = count >= 0 && count < list.byteCount / 8
+            guard isWellFormed else { return false }
+            for i in 0..<count { pages.append(Int(truncatingIfNeeded: list.number(8 * (i + 1), UInt64.self))) }
+            return true
+        }
+        guard isWellFormed else { throw PageDamage(page: 0, what: "has a bad list of free pages") }
+        return pages
+    }
+
+    private func readMark(_ page: Int) throws(PageDamage) -> Mark {
+        let bytes = try read(page, 4096)
+        let head = StorePages.headBytes
+        let size = Int(number32(bytes, head + 24))
+        guard number16(bytes, 10) & StorePages.meta != 0, number32(bytes, head) == 0xBEEF_C0DE, number32(bytes, head + 4) == 1,
+            size >= 512, size <= 65536, size & (size - 1) == 0
+        else { throw PageDamage(page: page, what: "is not a valid meta page") }
+        pageBytes = size
+        let trees = head + 24
+        return Mark(
+            transaction: Int(truncatingIfNeeded: number64(bytes, trees + 2 * StorePages.treeBytes + 8)),
+            lastPage: Int(truncatingIfNeeded: number64(bytes, trees + 2 * StorePages.treeBytes)), free: tree(bytes, trees),
+            tables: tree(bytes, trees + StorePages.treeBytes))
+    }
+
+    private func tree(_ bytes: Bytes, _ offset: Int) -> Tree {
+        Tree(
+            root: number64(bytes, offset + 40), depth: Int(number16(bytes, offset + 6)), entries: number64(bytes, offset + 32),
+            flags: number16(bytes, offset + 4) & 0x7f)
+    }
+
+    /// The tree of each table.
+    func tables(_ mark: Mark) throws(PageDamage) -> [String: Tree] {
+        var found: [String: Tree] = [:]
+        try walk(mark.tables) { name, value, isTree in
+            if isTree, value.byteCount == StorePages.treeBytes {
+                found[String(decoding: Bytes(name), as: UTF8.self)] = tree(Bytes(value), 0)
+            }
+            return true
+        }
+        return found
+    }
+
+    // MARK: Trees
+
+    typealias Visitor = (_ key: RawSpan, _ value: RawSpan, _ isTree: Bool) -> Bool
+
+    /// Calls `body` for each record whose key is not before `from`, in order, until it returns false. A walk over the whole tree
+    /// also checks the number of records.
+    /// - Parameter numbers: the keys are numbers of eight bytes, and are in their order.
+    func walk(_ tree: Tree, from: Bytes = [], numbers: Bool = false, _ body: Visitor) throws(PageDamage) {
+        guard tree.flags == (numbers ? StorePages.integerKeys : 0) else { throw PageDamage(page: 0, what: "names a tree with wrong flags") }
+        var count: UInt64 = 0
+        if !tree.isEmpty {
+            guard tree.depth > 0, tree.depth <= 32 else { throw PageDamage(page: 0, what: "names a tree of \(tree.depth) levels") }
+            var last: Bytes?
+            let isAtEnd = try walk(tree.root, tree.depth, from, numbers, &last) { key, value, isTree in
+                count += 1
+                return body(key, value, isTree)
+            }
+            guard isAtEnd, from.isEmpty else { return }
+        }
+        guard count == tree.entries else { throw PageDamage(page: 0, what: "names a tree of \(tree.entries) records that has \(count)") }
+    }
+
+    private func walk(
+        _ root: UInt64, _ depth: Int, _ from: Bytes, _ numbers: Bool, _ last: inout Bytes?, _ body: Visitor
+    ) throws(PageDamage) -> Bool {
+        guard root < 1 << 40 else { throw PageDamage(page: 0, what: "or a page below it refers to page \(root)") }
+        let page = Int(root)
+        guard visit(page, 1) else { throw PageDamage(page: page, what: "is used twice, or is marked as free") }
+        let bytes = try read(page, pageBytes)
+        let kind = number16(bytes, 10)
+        guard number64(bytes, 0) == root, kind == (depth == 1 ? StorePages.leaf : StorePages.branch) else {
+            throw PageDamage(page: page, what: "has a head that is not its own")
+        }
+        // From here on every node is known to lie within the page.
+        guard PageLayout.isConsistent(bytes.rawSpan) else { throw PageDamage(page: page, what: "does not list the records that it holds") }
+        let count = (Int(number16(bytes, 12)) - StorePages.headBytes) / 2
+        /// The key before, when it is on this page.
+        var previous = 0..<0
+        for i in 0..<count {
+            let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
+            let place = keyOfNode(bytes, i)
+            let key = bytes.rawSpan.extracting(place)
+            let size = UInt64(number16(bytes, node)) | UInt64(number16(bytes, node + 2)) << 16
+            if depth > 1 {
+                // Everything below this child is before the next one's key.
+                if !from.isEmpty, i + 1 < count, !isBefore(from.rawSpan, bytes.rawSpan.extracting(keyOfNode(bytes, i + 1)), numbers) {
+                    continue
+                }
+                // The first key of a branch is not kept.
+                if i > 0, let last, !isBefore(last.rawSpan, key, numbers) { throw PageDamage(page: page, what: "is out of order") }
+                let child = size | UInt64(number16(bytes, node + 4)) << 32
+                guard try walk(child, depth - 1, from, numbers, &last, body) else { return false }
+                continue
+            }
+            let isInOrder =
+                i > 0 ? isBefore(bytes.rawSpan.extracting(previous), key, numbers) : last.map { isBefore($0.rawSpan, key, numbers) } ?? true
+            guard isInOrder else { throw PageDamage(page: page, what: "is out of order") }
+            previous = place
+            if i == count - 1 { last = Bytes(key) }
+            if !from.isEmpty, isBefore(key, from.rawSpan, numbers) { continue }
+            let end = place.upperBound
+            let flags = number16(bytes, node + 4)
+            let isTree = flags & StorePages.valueIsTree != 0
+            if flags & StorePages.valueIsElsewhere != 0 {
+                let value = try longValue(number64(bytes, end), Int(size))
+                guard body(key, value.rawSpan.extracting(StorePages.headBytes..<value.count), isTree) else { return false }
+            } else {
+                guard body(key, bytes.rawSpan.extracting(end..<end + Int(size)), isTree) else { return false }
+            }
+        }
+        return true
+    }
+
+    /// Where the key of a node is.
+    private func keyOfNode(_ bytes: Bytes, _ i: Int) -> Range<Int> {
+        let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
+        return node + 8..<node + 8 + Int(number16(bytes, node + 6))
+    }
+
+    /// A value on pages of its own, behind their head.
+    private func longValue(_ first: UInt64, _ size: Int) throws(PageDamage) -> Bytes {
+        guard first > 1, first < 1 << 40 else { throw PageDamage(page: 0, what: "or a page below it refers to page \(first)") }
+        let page = Int(first)
+        let head = try read(page, StorePages.headBytes)
+        let count = (StorePages.headBytes - 1 + size) / pageBytes + 1
+        // Before memory is taken for the value: the file must be that long.
+        guard number64(head, 0) == first, number16(head, 10) == StorePages.overflow,
+            Int(number32(head, 12)) >= count, (page + count) * pageBytes <= fileBytes
+        else { throw PageDamage(page: page, what: "has a head that is not its own") }
+        guard visit(page, Int(number32(head, 12))) else { throw PageDamage(page: page, what: "is used twice, or is marked as free") }
+        return try read(page, StorePages.headBytes + size)
+    }
+
+    /// True when `a` comes first.
+    private func isBefore(_ a: RawSpan, _ b: RawSpan, _ numbers: Bool) -> Bool {
+        if numbers, a.byteCount == 8, b.byteCount == 8 { return a.number(0, UInt64.self) < b.number(0, UInt64.self) }
+        return a.compare(b) < 0
+    }
+
+    // MARK: Numbers
+
+    private func number16(_ bytes: Bytes, _ offset: Int) -> UInt16 {
+        bytes.rawSpan.number(offset, UInt16.self)
+    }
+    private func number32(_ bytes: Bytes, _ offset: Int) -> UInt32 {
+        bytes.rawSpan.number(offset, UInt32.self)
+    }
+    private func number64(_ bytes: Bytes, _ offset: Int) -> UInt64 {
+        bytes.rawSpan.number(offset, UInt64.self)
+    }
+}
+
+extension RawSpan {
+    /// Ends the process when the number is not within the bytes.
+    @inline(__always)
+    func number<Number: FixedWidthInteger & BitwiseCopyable>(_ offset: Int, _: Number.Type) -> Number {
+        invariant(offset >= 0 && offset + MemoryLayout<Number>.size <= byteCount, "offset \(offset) is in a page")
+        return unsafe Number(littleEndian: unsafeLoadUnaligned(fromByteOffset: offset, as: Number.self))
+    }
+}

@@ -1,0 +1,87 @@
+// Reads all records of an open store once in a while, past the page cache, so that damage is found before somebody needs the record.
+// It goes in steps. During each it holds a reader, so that the pages it reads are not used again meanwhile.
+
+import MVCC
+import Primitives
+
+package struct ScrubProgress: Sendable, Equatable {
+    /// Where the next step begins.
+    package var table = StoreTable.alarm
+    package var from: Bytes = []
+    /// The size of what the last step has read.
+    package var bytes = 0
+    package var records = 0
+    /// True when the step has read the last record.
+    package var isAtEnd = false
+
+    package init() {}
+}
+
+// Sent from one step to the next; only one thread uses it at a time.
+package final class StoreScrub: @unchecked Sendable {
+    private let environment: Environment
+    private let pages: StorePages
+    private var found: StoreDamage?
+
+    init(_ environment: Environment) throws(StoreError) {
+        self.environment = environment
+        pages = try StorePages(environment.path + "/" + Environment.dataFile, bypassingCache: true)
+    }
+
+    /// Reads about `bytesMax`. Throws what is damaged as StoreDamage, and a StoreError when it cannot read at all.
+    package func step(_ start: ScrubProgress, bytesMax: Int) throws -> ScrubProgress {
+        let reader = try environment.acquireReader()
+        defer { environment.release(reader) }
+        pages.forget()
+        // A defragmentation or a snapshot may have given the name to another file, whose pages this reader does not protect.
+        let isSameFile = try pages.isSameFile(as: environment.descriptor())
+        do throws(PageDamage) {
+            // Two commits later its place belongs to another mark. Then nothing was read.
+            guard isSameFile, let mark = try pages.mark(of: reader.state) else {
+                var same = start
+                (same.bytes, same.records, same.isAtEnd) = (0, 0, false)
+                return same
+            }
+            let progress = try step(start, try pages.tables(mark), bytesMax)
+            if found == nil { return progress }
+        } catch { throw StoreDamage(environment.path, what: "\(error)") }
+        throw found ?? StoreDamage(environment.path, what: "a record cannot be read")
+    }
+
+    private func step(
+        _ start: ScrubProgress, _ tables: [String: StorePages.Tree], _ bytesMax: Int
+    ) throws(PageDamage) -> ScrubProgress {
+        var progress = start
+        progress.bytes = 0
+        progress.records = 0
+        progress.isAtEnd = false
+        found = nil
+        for table in StoreTable.allCases where table.rawValue >= start.table.rawValue {
+            guard let tree = tables[table.bucketName] else { throw PageDamage(page: 0, what: "has no table \(table.bucketName)") }
+            let from = table == start.table ? start.from : []
+            var stoppedAt: Bytes?
+            let hasSums = environment.hasSums
+            try pages.walk(tree, from: from) { key, stored, _ in
+                if progress.bytes >= bytesMax {
+                    stoppedAt = Bytes(key)
+                    return false
+                }
+                progress.bytes += key.byteCount + stored.byteCount
+                progress.records += 1
+                if !hasSums || RecordSum.opened(table, key, stored) != nil { return true }
+                found = StoreDamage(environment.path, table, Bytes(key))
+                return false
+            }
+            if found != nil { return progress }
+            if let stoppedAt {
+                progress.table = table
+                progress.from = stoppedAt
+                return progress
+            }
+        }
+        progress.table = .alarm
+        progress.from = []
+        progress.isAtEnd = true
+        return progress
+    }
+}

@@ -1,0 +1,105 @@
+// Pairs of an answer that were found in the index, and are still to be read from the store. To find them takes a small part of the time
+// that reading takes, and needs the member's thread. Any thread may read them (`Server/ClientAPI/AnswerPieces`).
+//
+//     find(&cursor) -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the answer
+
+import Primitives
+
+package struct FoundPairs: Sendable {
+    /// That of `kvs` in the answer of a range.
+    static let rangeTag: UInt8 = 0x12
+
+    private let tag: UInt8
+    private var keysOnly: Bool
+    private var revisions: [UInt8] = []
+    /// What is ready for the answer, in its place between the revisions.
+    private var ready: [UInt8] = []
+    private var places: [(revisions: Int, ready: Int)] = []
+    /// Roughly how many bytes they take in the answer.
+    private var bytesCount = 0
+
+    package init() { self.init(RangeOptions(), field: FoundPairs.rangeTag) }
+
+    init(_ options: RangeOptions, field tag: UInt8) {
+        keysOnly = options.keysOnly
+        self.tag = tag
+    }
+
+    /// Keeps the memory for another answer.
+    mutating func reset(_ options: RangeOptions) {
+        (keysOnly, bytesCount) = (options.keysOnly, 0)
+        revisions.removeAll(keepingCapacity: true)
+        guard !places.isEmpty else { return }
+        ready.removeAll(keepingCapacity: true)
+        places.removeAll(keepingCapacity: true)
+    }
+
+    /// For a pair that the store does not have yet.
+    mutating func add(stored: RawSpan) {
+        let (tag, keysOnly) = (tag, keysOnly)
+        addReady { if keysOnly { FieldWriter.pairWithoutValue(tag, stored, &$0) } else { FieldWriter.bytes(tag, stored, &$0) } }
+    }
+
+    mutating func add(_ version: KeyVersion) {
+        RevisionKey.append(version.revision, isTombstone: false, to: &revisions)
+        if !keysOnly { bytesCount += Int(version.storedBytes) + 8 }
+    }
+
+    mutating func addReady(_ text: [UInt8]) { if !text.isEmpty { addReady { $0 += text } } }
+
+    /// `body` appends something that is ready for the answer.
+    mutating func addReady(_ body: (inout [UInt8]) -> Void) {
+        body(&ready)
+        if places.last?.revisions == revisions.count { places.removeLast() }
+        places.append((revisions.count, ready.count))
+    }
+
+    /// Appends all of it to an answer. `view`: of the store in which the pairs were found, at that time or later.
+    package func read(_ view: any StoreView, into bytes: inout [UInt8]) {
+        bytes.reserveCapacity(bytes.count + bytesCount + ready.count)
+        var (revision, done) = (0, 0)
+        for place in places {
+            read(revision..<place.revisions, view, &bytes)
+            bytes.append(done..<place.ready, of: ready)
+            (revision, done) = place
+        }
+        read(revision..<revisions.count, view, &bytes)
+    }
+
+    private func read(_ range: Range<Int>, _ view: any StoreView, _ bytes: inout [UInt8]) {
+        if range.isEmpty { return }
+        var missing = 0
+        view.get(.key, each: RevisionKey.putCount, of: revisions.rawSpan.extracting(range)) {
+            guard let stored = $0 else { return missing += 1 }
+            if keysOnly { return FieldWriter.pairWithoutValue(tag, stored, &bytes) }
+            FieldWriter.bytes(tag, stored, &bytes)
+        }
+        if missing > 0 { view.failMissing("\(missing) revisions") }
+    }
+}
+
+extension KeyValueStore {
+    /// Finds the next pairs, at most `keysMax` and until `weightMax` is reached. There may be none while deleted keys are skipped. Call
+    /// this until the cursor is finished. It must live until the pairs are read, because it keeps compactions from them.
+    func find(
+        _ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
+    ) throws(KeyValueError) -> FoundPairs {
+        try cursor.check(self)
+        let options = cursor.options
+        var pairs = FoundPairs(options, field: tag)
+        pairs.addReady(text)
+        let firstPending = firstPending
+        var (weightLeft, keysLeft) = (weightMax, keysMax)
+        cursor.advance(self, stepsMax: 10_000) { version in
+            if version.revision >= firstPending {
+                withStored(version.revision) { pairs.add(stored: $0) }
+            } else {
+                pairs.add(version)
+            }
+            weightLeft -= options.weight(version)
+            keysLeft -= 1
+            return weightLeft > 0 && keysLeft > 0
+        }
+        return pairs
+    }
+}

@@ -1,0 +1,91 @@
+// Compaction. As soon as one is accepted, history below its revision cannot be read any more. Obsolete records are then deleted in
+// steps, as many at a time as the owner allows.
+//
+// Nothing is searched for. When a revision is superseded the entry goes into a queue with the revision that did it; when a
+// key is deleted the tombstone goes into another. Compacting at C takes from the front of the queues what was superseded
+// at or below C, and the tombstones below C (also of keys that were written again since: they would count in a hash). So
+// a step costs what it deletes, whatever the store's size, and a store rebuilt after a crash has the same queues, which
+// is how an unfinished compaction goes on.
+//
+// History that a `RangeCursor` at revision R still needs stays until it has been read. Meanwhile a compaction at C deletes only
+// what was superseded at or below R.
+//
+// A tombstone exactly at C stays, so that a watcher that starts at C sees the deletion. HashKV leaves it out.
+
+import Primitives
+
+enum MetaKey {
+    static let scheduledCompaction = Array("scheduledCompactRev".utf8)
+    static let finishedCompaction = Array("finishedCompactRev".utf8)
+}
+
+extension KeyValueStore {
+    /// Accepts a compaction. From now on nothing below `revision` can be read.
+    package func compact(_ revision: Int64) throws(KeyValueError) {
+        if revision <= compactedRevision { throw .compacted }
+        if revision > currentRevision { throw .future }
+        invariant(!isWriting, "a compaction is between transactions")
+        beginCompactionHash(revision)
+        compactedRevision = revision
+        batch.put(.meta, MetaKey.scheduledCompaction, RevisionKey.encode(Revision(main: revision)))
+    }
+
+    /// Whether anything below the compacted revision still has to be deleted.
+    package var isCompacting: Bool { finishedCompaction < compactedRevision }
+
+    /// Continues the compaction, visiting at most `budget` revisions. True when it is finished.
+    @discardableResult
+    package func compactionStep(budget: Int) -> Bool {
+        guard isCompacting else { return true }
+        invariant(!isWriting, "a compaction goes on between transactions")
+        if !compactionHashStep(budget: budget) { return false }
+        hide()
+        var left = budget
+        while let (next, isTombstone) = nextGarbage(limit: min(compactedRevision, held.lowest)) {
+            if left == 0 { return false }
+            left -= 1
+            operations.compacted += 1
+            let gone = drop(next, isTombstone)
+            batch.deleteRevision(gone.revision, isTombstone: gone.isTombstone)
+        }
+        if isCompactionHeld { return false }
+        for orphan in orphans where orphan.revision.main <= compactedRevision {
+            batch.deleteRevision(orphan.revision, isTombstone: orphan.isTombstone)
+        }
+        orphans.removeAll { $0.revision.main <= compactedRevision }
+        finishedCompaction = compactedRevision
+        batch.put(.meta, MetaKey.finishedCompaction, RevisionKey.encode(Revision(main: compactedRevision)))
+        return true
+    }
+
+    /// Takes the first element of a queue, and the revision that it means out of the index.
+    func drop(_ garbage: Garbage, _ isTombstone: Bool) -> KeyVersion {
+        if isTombstone { tombstones.removeFirst() } else { superseded.removeFirst() }
+        let index = index
+        let latest = index.entries.latest(garbage.entry)
+        // Soon nothing in the store tells of this deletion, and the saved index still has what was deleted.
+        if isTombstone, isRestored, garbage.main > savedRevision { batch.forget(garbage.revision, index.key(garbage.entry)) }
+        if isTombstone && latest.revision == garbage.revision {
+            index.remove(garbage.entry)
+            return latest
+        }
+        // All older revisions of this key were removed before, so this one is the oldest now.
+        return index.entries.dropOldest(garbage.entry)
+    }
+
+    /// Everything left to delete is still being read. The compaction continues after that.
+    package var isCompactionHeld: Bool {
+        guard isCompacting, compactionHash == nil, held.lowest < compactedRevision else { return false }
+        return nextGarbage(limit: held.lowest) == nil && nextGarbage(limit: compactedRevision) != nil
+    }
+
+    /// Returns the older of the first elements of both queues, if the compaction and `limit` have reached it. A deletion is in both
+    /// queues, and the pair that it deleted comes first.
+    func nextGarbage(limit: Int64) -> (Garbage, isTombstone: Bool)? {
+        let pair = superseded.first.flatMap { $0.main <= limit ? $0 : nil }
+        let tombstone = tombstones.first.flatMap { $0.main < compactedRevision && $0.main <= limit ? $0 : nil }
+        guard let tombstone else { return pair.map { ($0, false) } }
+        if let pair, pair.revision <= tombstone.revision { return (pair, false) }
+        return (tombstone, true)
+    }
+}

@@ -1,0 +1,145 @@
+// HashKV: a CRC-32C over the stored revisions. It is equal on all members of a cluster, whatever software they run. It is computed
+// in pieces so that a big store does not stall its member (docs/spec/storage.md#hashes).
+//
+// The hash covers "key" and then every record with main <= R, with two exceptions. A record at or below the compacted revision C
+// counts only when it is the newest of its key at R and not a tombstone. A tombstone exactly at C never counts. When no key is
+// alive at R, the records at or below C that the compaction kept do count.
+//
+// The index decides whether a record is the newest, so the hash does not depend on how far the deletion has come.
+
+import Primitives
+
+/// The hash of a store at a revision.
+package struct StoreHash: Sendable, Equatable {
+    package var hash: UInt32
+    /// The compacted revision on which the hash depends.
+    package var compactRevision: Int64
+    /// The revision that was hashed.
+    package var revision: Int64
+}
+
+/// A hash that is being computed. Pass it to `hashStep` until there is a result.
+package struct HashJob: Sendable {
+    fileprivate var revision: Int64
+    fileprivate var compacted: Int64
+    /// The hash belongs to a compaction. Later compactions do not disturb it, because the deletion waits for it.
+    fileprivate var isForCompaction = false
+    fileprivate var crc = CRC32C()
+    /// The revision of the last record that was read.
+    fileprivate var position: [UInt8] = []
+    fileprivate var keepsNothing: Bool?
+
+    fileprivate init(_ revision: Int64, compacted: Int64) {
+        self.revision = revision
+        self.compacted = compacted
+        crc.update(Array("key".utf8))
+    }
+}
+
+extension KeyValueStore {
+    /// Starts to hash the store at a revision; 0 means the current one. A negative revision matches no record.
+    package func beginHash(_ revision: Int64) throws(KeyValueError) -> HashJob {
+        if revision > currentRevision { throw .future }
+        if revision > 0 && revision < compactedRevision { throw .compacted }
+        return HashJob(revision == 0 ? currentRevision : revision, compacted: compactedRevision)
+    }
+
+    /// Continues with about `budget` small records. Nil while there is more to do. If a compaction happens in between, the hash starts
+    /// again, or fails when its revision is gone.
+    package func hashStep(_ job: inout HashJob, budget: Int) throws(KeyValueError) -> StoreHash? {
+        if job.compacted != compactedRevision && !job.isForCompaction {
+            if job.revision > 0 && job.revision < compactedRevision { throw .compacted }
+            job = HashJob(job.revision, compacted: compactedRevision)
+        }
+        if job.revision < 0 { return finished(job) }
+        let keepAt = keepRevision(&job)
+        let compacted = job.compacted
+        var left = budget
+        var crc = job.crc
+        var stoppedAt: [UInt8]?
+        scanRecords(from: job.position, to: RevisionKey.encode(Revision(main: job.revision + 1))) { key, stored in
+            if left <= 0 {
+                stoppedAt = [UInt8](key)
+                return false
+            }
+            left -= 1 + stored.byteCount >> 9
+            if isHashed(key, stored, compacted: compacted, keepAt: keepAt) {
+                crc.update(key)
+                crc.update(stored)
+            }
+            if breather.hasWaitedForDisk() { left = 0 }
+            return true
+        }
+        job.crc = crc
+        guard let stoppedAt else { return finished(job) }
+        job.position = stoppedAt
+        return nil
+    }
+
+    /// Computes the whole hash at once, for small stores and tests.
+    package func hash(_ revision: Int64) throws(KeyValueError) -> StoreHash {
+        var job = try beginHash(revision)
+        while true {
+            if let hash = try hashStep(&job, budget: .max) { return hash }
+        }
+    }
+
+    private func finished(_ job: HashJob) -> StoreHash {
+        StoreHash(hash: job.crc.value, compactRevision: job.compacted, revision: job.revision)
+    }
+
+    /// A record is hashed if it is the newest of its key at this revision: the requested one, or the compacted one when no key
+    /// exists at the requested one.
+    private func keepRevision(_ job: inout HashJob) -> Int64 {
+        if job.keepsNothing == nil {
+            var scan = index.scanAll()
+            job.keepsNothing = next(&scan, at: job.revision >= currentRevision ? newest : job.revision) == nil
+        }
+        return job.keepsNothing! ? job.compacted : job.revision
+    }
+
+    private func isHashed(_ key: RawSpan, _ value: RawSpan, compacted: Int64, keepAt: Int64) -> Bool {
+        guard let (revision, isTombstone) = RevisionKey.decode(key) else { return false }
+        if revision.main > compacted { return true }
+        guard !isTombstone, let parts = StoredKeyValue(value), !parts.key.isEmpty else { return false }
+        return index.version(of: value.extracting(parts.key), at: keepAt)?.revision == revision
+    }
+
+    // MARK: Hashes of compactions
+
+    /// The number of hashes that are remembered.
+    private static var rememberedMax: Int { 10 }
+
+    /// The hash from the compaction at `revision`; nil when there is none.
+    package func compactionHash(_ revision: Int64) -> StoreHash? {
+        rememberedHashes.last { $0.revision == revision }
+    }
+
+    func beginCompactionHash(_ revision: Int64) {
+        // Like etcd's members, this only hashes when the previous compaction was finished.
+        guard remembersCompactionHashes, !isCompacting else {
+            compactionHash = nil
+            return
+        }
+        var job = HashJob(revision, compacted: compactedRevision)
+        job.isForCompaction = true
+        // When no key exists at this revision, releases disagree about a tombstone exactly there. No hash is better than one that
+        // differs from a healthy member's.
+        _ = keepRevision(&job)
+        compactionHash = job.keepsNothing! ? nil : job
+    }
+
+    /// True when there is no hash to compute, or it is done.
+    func compactionHashStep(budget: Int) -> Bool {
+        guard var job = compactionHash else { return true }
+        compactionHash = nil
+        guard let hash = try? hashStep(&job, budget: budget) else {
+            // A hash for a compaction cannot fail. It is just not finished yet.
+            compactionHash = job
+            return false
+        }
+        rememberedHashes.append(hash)
+        if rememberedHashes.count > KeyValueStore.rememberedMax { rememberedHashes.removeFirst() }
+        return true
+    }
+}

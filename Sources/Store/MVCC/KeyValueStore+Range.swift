@@ -1,0 +1,387 @@
+// Reads. The pairs of an answer are appended as encoded fields, copied straight from the store.
+//
+// The order of evaluation is part of the contract (docs/spec/requests.md#ranges): collect in key order (at most limit + 1 when
+// nothing reorders or filters), drop by revision filters, sort, cut to the limit. The count is of all keys in the range.
+//
+// An answer may be cut at a given size, so that no range holds up other requests. It is then also cut as soon as a pair had to come from
+// the disk. A `RangeCursor` reads the rest.
+
+import Primitives
+
+/// The options of a range request besides its keys.
+package struct RangeOptions: Sendable, Equatable {
+    package enum Order: Sendable { case none, ascend, descend }
+    package enum Target: Sendable { case key, version, create, mod, value }
+
+    /// Zero or less for no limit.
+    package var limit: Int64 = 0
+    /// Zero or less for the latest revision.
+    package var revision: Int64 = 0
+    package var order = Order.none
+    package var target = Target.key
+    package var keysOnly = false
+    package var countOnly = false
+    /// Each of these filters is active when it is not zero.
+    package var minModRevision: Int64 = 0
+    package var maxModRevision: Int64 = 0
+    package var minCreateRevision: Int64 = 0
+    package var maxCreateRevision: Int64 = 0
+
+    package init() {}
+
+    var filters: Bool {
+        minModRevision != 0 || maxModRevision != 0 || minCreateRevision != 0 || maxCreateRevision != 0
+    }
+
+    /// When sorting by anything except the key, no order means ascending.
+    var effectiveOrder: Order { target != .key && order == .none ? .ascend : order }
+    /// Whether the result is in the order of the keys anyway.
+    var keepsKeyOrder: Bool { target == .key && order != .descend }
+
+    /// Whether every key of the range may have to be looked at, whatever the limit.
+    package var visitsAll: Bool { revision > 0 || filters || !keepsKeyOrder }
+
+    func accepts(create: Int64, mod: Int64) -> Bool {
+        if maxModRevision != 0 && mod > maxModRevision { return false }
+        if minModRevision != 0 && mod < minModRevision { return false }
+        if maxCreateRevision != 0 && create > maxCreateRevision { return false }
+        if minCreateRevision != 0 && create < minCreateRevision { return false }
+        return true
+    }
+}
+
+package struct RangeResult {
+    /// The number of keys in the range at the revision, regardless of the limit and filters.
+    package var count: Int64 = 0
+    package var more = false
+    /// The number of pairs that were appended.
+    package var pairs = 0
+    /// The remaining answer, when the requested weight was reached. It also supplies `count` and `more`.
+    package var rest: RangeRest?
+
+    /// Appends what follows the pairs in the answer.
+    package func appendCounts(to bytes: inout [UInt8]) {
+        FieldWriter.number(0x18, more ? 1 : 0, &bytes)
+        FieldWriter.number(0x20, count, &bytes)
+    }
+}
+
+/// A class, so that results without a cursor stay small.
+package final class RangeRest {
+    package let cursor: RangeCursor
+    init(_ cursor: RangeCursor) { self.cursor = cursor }
+}
+
+extension RangeOptions {
+    /// The cost of a pair in copied bytes. Finding it costs as much as copying a few hundred.
+    @inline(__always)
+    func weight(_ version: KeyVersion) -> Int {
+        if keysOnly { return 512 }
+        // The index does not know the size of a large pair. It is between 64 KiB and the limit for requests.
+        return 256 + (version.storedBytes == 0 ? 1 << 18 : Int(version.storedBytes))
+    }
+
+    /// To look at a stored pair costs as much as to pass so many keys in the index.
+    func stepsToRead(_ version: KeyVersion) -> Int { 16 + weight(version) >> 10 }
+}
+
+extension KeyValueStore {
+    /// Throws when a revision cannot be read. Zero or less means the latest, which always can.
+    package func checkRevision(_ revision: Int64) throws(KeyValueError) {
+        if revision > currentRevision { throw .future }
+        if revision > 0 && revision < compactedRevision { throw .compacted }
+    }
+
+    /// The same for a range inside a transaction. A negative revision below the compacted one (-1 before the first compaction) is
+    /// refused there, because every member of a cluster must decide alike.
+    func checkTxnRevision(_ revision: Int64) throws(KeyValueError) {
+        if revision == 0 { return }
+        if revision > currentRevision { throw .future }
+        if revision < compactedRevision { throw .compacted }
+    }
+
+    /// Appends the pairs of a range as fields with `tag` (0x12 for the kvs of a RangeResponse). `end`: empty for a single key, one
+    /// zero byte for everything from the key on, otherwise the first key after the range. An answer heavier than `weightMax` is
+    /// cut; with 0 all of its pairs are left for later.
+    package func range(
+        _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, field tag: UInt8 = 0x12, weightMax: Int = .max,
+        into bytes: inout [UInt8]
+    ) throws(KeyValueError) -> RangeResult {
+        try checkRevision(options.revision)
+        operations.ranges += 1
+        // Inside a transaction, naming the current revision means the state before the transaction.
+        let main = options.revision > 0 && (options.revision < currentRevision || isWriting) ? options.revision : newest
+        if options.countOnly { return counted(key, end, at: main, options, weightMax) }
+        if weightMax == 0 { return RangeResult(rest: RangeRest(postponed(key, end, at: main, options))) }
+        if end.byteCount == 0 { return one(key, at: main, options, tag, &bytes) }
+        if options.keepsKeyOrder && !options.filters { return inOrder(key, end, at: main, options, tag, weightMax, &bytes) }
+        return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
+    }
+
+    /// Appends the pairs that a change of these keys is about to replace, and returns what is left of them.
+    package func listPrevious(
+        _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
+    ) -> AnswerRest? {
+        if weightMax == 0 { return AnswerRest(pairs: postponed(key, end, at: newest, RangeOptions()), field: tag) }
+        let result =
+            end.byteCount == 0
+            ? one(key, at: newest, RangeOptions(), tag, &bytes) : inOrder(key, end, at: newest, RangeOptions(), tag, weightMax, &bytes)
+        return result.rest.map { AnswerRest(pairs: $0.cursor, field: tag) }
+    }
+
+    private func postponed(_ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions) -> RangeCursor {
+        if options.target == .key { return cursor(key, end, options, at: main) }
+        let end = end.byteCount == 0 ? [UInt8](key) + [0] : [UInt8](end)
+        return cursor(over: RangeSearch(key, end.rawSpan, options, in: sortingRoom), options, at: main)
+    }
+
+    /// Keys that are passed in one turn cost as much as copying some bytes each.
+    private static func stepsMax(_ weightMax: Int) -> Int { weightMax == .max ? .max : weightMax / 256 + 1 }
+
+    private func counted(
+        _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ weightMax: Int
+    ) -> RangeResult {
+        if main == .max || end.byteCount == 0 { return RangeResult(count: Int64(count(key, end, at: main))) }
+        if let known = knownCounts.find(main, key, end) { return RangeResult(count: known) }
+        var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
+        var result = RangeResult()
+        while let (ref, _) = next(&scan, at: main) {
+            result.count += 1
+            if result.count < Self.stepsMax(weightMax) { continue }
+            result.rest = RangeRest(cursor(after: ref, key, end, options, at: main, given: 0, walked: result.count))
+            break
+        }
+        return result
+    }
+
+    /// The number of keys in a range at a revision (.max for now). The current number needs two descents, a past one an iteration.
+    func count(_ key: RawSpan, _ end: RawSpan, at main: Int64) -> Int {
+        if end.byteCount == 0 { return index.version(of: key, at: main) == nil ? 0 : 1 }
+        let isOpen = KeyValueStore.isOpenEnd(end)
+        if main == .max {
+            if !isOpen && key.compare(end) >= 0 { return 0 }
+            return isOpen ? index.countAlive(from: key) : index.countAlive(from: key, to: end)
+        }
+        var scan = index.scan(from: key, to: end, isOpen: isOpen)
+        var total = 0
+        while next(&scan, at: main) != nil { total += 1 }
+        return total
+    }
+
+    /// The number of keys in a range now. `end`: as in `range`.
+    package func count(from key: RawSpan, to end: RawSpan) -> Int { count(key, end, at: .max) }
+
+    /// Returns the next key that exists at a revision, with its version at that time.
+    @inline(__always)
+    func next(_ scan: inout KeyIndex.Scan, at main: Int64) -> (ref: KeyIndex.Ref, version: KeyVersion)? {
+        breather.step()
+        if main == .max {
+            let ref = index.nextAlive(&scan)
+            return ref == 0 ? nil : (ref, index.entries.latest(ref))
+        }
+        while true {
+            let ref = index.next(&scan)
+            if ref == 0 { return nil }
+            breather.step()
+            if let version = index.entries.version(ref, at: main), !version.isTombstone { return (ref, version) }
+        }
+    }
+
+    private func one(
+        _ key: RawSpan, at main: Int64, _ options: RangeOptions, _ tag: UInt8, _ bytes: inout [UInt8]
+    ) -> RangeResult {
+        let ref = index.find(key)
+        guard ref != 0, let version = index.entries.version(ref, at: main), !version.isTombstone else {
+            return RangeResult()
+        }
+        if options.filters {
+            let known = complete(version)
+            if !options.accepts(create: known.createRevision, mod: known.revision.main) {
+                return RangeResult(count: 1)
+            }
+        }
+        append(version, options, tag, &bytes)
+        return RangeResult(count: 1, pairs: 1)
+    }
+
+    private func inOrder(
+        _ key: RawSpan, _ end: RawSpan, at main: Int64, _ options: RangeOptions, _ tag: UInt8, _ weightMax: Int,
+        _ bytes: inout [UInt8]
+    ) -> RangeResult {
+        let limit = options.limit > 0 ? Int(options.limit) : Int.max
+        var result = RangeResult()
+        var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
+        var pairs = Gathering(self, options, tag)
+        var given = 0
+        var last: KeyIndex.Ref = 0
+        var weightLeft = weightMax
+        // The rest after a cut is prepared after the loop, to keep the loop short for small answers.
+        var cutAt: KeyIndex.Ref = 0
+        while given < limit, let (ref, version) = next(&scan, at: main) {
+            let hasWaited = pairs.add(version, self, &bytes)
+            given += 1
+            last = ref
+            let weight = options.weight(version)
+            weightLeft -= weight
+            if weightLeft <= 0 || hasWaited && weightMax != .max {
+                cutAt = ref
+                break
+            }
+            breather.step(by: weight >> 12)
+        }
+        pairs.finish(self, &bytes)
+        result.pairs = given
+        if cutAt != 0 {
+            result.rest = RangeRest(cursor(after: cutAt, key, end, options, at: main, given: given, walked: Int64(given)))
+            return result
+        }
+        if result.pairs < limit {
+            result.count = Int64(result.pairs)
+        } else if main == .max {
+            result.count = Int64(count(key, end, at: main))
+        } else if let known = knownCounts.find(main, key, end) {
+            result.count = known
+        } else {
+            result.count = Int64(result.pairs)
+            var steps = Self.stepsMax(weightMax)
+            while let (ref, _) = next(&scan, at: main) {
+                result.count += 1
+                steps -= 1
+                if steps > 0 { continue }
+                let rest = cursor(after: ref, key, end, options, at: main, given: given, walked: result.count, last: last)
+                result.rest = RangeRest(rest)
+                return result
+            }
+        }
+        result.more = result.count > Int64(result.pairs)
+        if result.more, !isInside { notePage(min(main, currentRevision), last, end, result.count - Int64(given)) }
+        return result
+    }
+
+    /// Another page may follow, which begins after this key.
+    private func notePage(_ revision: Int64, _ last: KeyIndex.Ref, _ end: RawSpan, _ left: Int64) {
+        let index = index
+        knownCounts.note(revision, after: index.key(last), end, left)
+    }
+
+    /// Appends one pair, with or without its value.
+    @inline(__always)
+    func append(_ version: KeyVersion, _ options: RangeOptions, _ tag: UInt8, _ bytes: inout [UInt8]) {
+        if !options.keysOnly {
+            appendStored(version.revision, field: tag, to: &bytes)
+        } else {
+            appendKeyOnly(version.revision, tag, &bytes)
+        }
+    }
+
+    /// Appends pairs one after the other. Pairs that are neighbours in the answer and in the store are looked up together, because
+    /// most of the cost is around each look-up.
+    struct Gathering {
+        /// So many may come from the disk before anybody notices. The first groups are smaller.
+        private static let keysMax = 16
+
+        private let options: RangeOptions
+        private let tag: UInt8
+        private let firstPending: Revision
+        /// The first `gatheredBytes` of it are the keys of records that are still to be read.
+        private var keys: [UInt8] = []
+        private var gatheredBytes = 0
+        private var groupBytes = 2 * RevisionKey.putCount
+
+        init(_ store: KeyValueStore, _ options: RangeOptions, _ tag: UInt8) {
+            self.options = options
+            self.tag = tag
+            firstPending = store.firstPending
+            swap(&keys, &store.gatheredKeys)
+            if keys.isEmpty { keys = [UInt8](repeating: 0, count: Gathering.keysMax * RevisionKey.putCount) }
+        }
+
+        /// True when this has waited for the disk.
+        @inline(__always)
+        mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) -> Bool {
+            if options.keysOnly || version.revision >= firstPending {
+                read(store, &bytes)
+                store.append(version, options, tag, &bytes)
+                return store.breather.hasWaitedForDisk()
+            }
+            RevisionKey.write(version.revision, over: &keys, at: gatheredBytes)
+            gatheredBytes += RevisionKey.putCount
+            if gatheredBytes < groupBytes { return false }
+            read(store, &bytes)
+            groupBytes = min(2 * groupBytes, Gathering.keysMax * RevisionKey.putCount)
+            return store.breather.look()
+        }
+
+        mutating func finish(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
+            read(store, &bytes)
+            swap(&keys, &store.gatheredKeys)
+        }
+
+        @inline(__always)
+        private mutating func read(_ store: KeyValueStore, _ bytes: inout [UInt8]) {
+            if gatheredBytes == 0 { return }
+            let keys = keys
+            store.appendStored(keys: keys.rawSpan.extracting(first: gatheredBytes), field: tag, to: &bytes)
+            gatheredBytes = 0
+        }
+    }
+
+    /// Only the stored record contains the lease.
+    private func appendKeyOnly(_ revision: Revision, _ tag: UInt8, _ bytes: inout [UInt8]) {
+        withStored(revision) { FieldWriter.pairWithoutValue(tag, $0, &bytes) }
+    }
+
+    /// The number of bytes that a pair takes as a field of an answer.
+    func fieldBytes(_ version: KeyVersion, keysOnly: Bool) -> Int {
+        if version.storedBytes > 0 && !keysOnly { return FieldWriter.bytesCount(Int(version.storedBytes)) }
+        var count = 0
+        withStored(version.revision) { stored in
+            guard keysOnly else { return count = stored.byteCount }
+            guard let known = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
+            count = known.countWithoutValue
+        }
+        return FieldWriter.bytesCount(count)
+    }
+
+    /// Returns the numbers of a stored revision. Its ranges are not valid, because their bytes are gone.
+    func parts(_ revision: Revision) -> StoredKeyValue {
+        scratch.removeAll(keepingCapacity: scratch.capacity <= 1 << 16)
+        var bytes = scratch
+        scratch = []
+        appendStored(revision, to: &bytes)
+        guard let parts = StoredKeyValue(bytes.rawSpan) else { unreachable("stored bytes are a KeyValue") }
+        scratch = bytes
+        return parts
+    }
+
+    /// Adds the create revision and version number, which the index knows only for the newest revision.
+    func complete(_ version: KeyVersion) -> KeyVersion {
+        if version.version != 0 { return version }
+        let parts = self.parts(version.revision)
+        var known = version
+        known.createRevision = parts.createRevision
+        known.version = parts.version
+        return known
+    }
+
+    /// Of a sorted or filtered answer.
+    private func beginning(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
+        var (cursor, result) = (whole, RangeResult())
+        let options = cursor.options
+        var pairs = Gathering(self, options, tag)
+        var weightLeft = weightMax
+        repeat {
+            let steps = weightMax == .max ? 1_024 : Self.stepsMax(weightMax)
+            cursor.advance(self, stepsMax: steps) { version in
+                let hasWaited = pairs.add(version, self, &bytes)
+                result.pairs += 1
+                weightLeft -= options.weight(version)
+                return weightLeft > 0 && !hasWaited
+            }
+            if !cursor.isFinished { breather.step(by: steps) }
+        } while !cursor.isFinished && weightMax == .max
+        pairs.finish(self, &bytes)
+        if cursor.isFinished { (result.count, result.more) = (cursor.count, cursor.more) } else { result.rest = RangeRest(cursor) }
+        return result
+    }
+}

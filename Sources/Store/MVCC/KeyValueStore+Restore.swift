@@ -1,0 +1,137 @@
+// Rebuilds the store's memory at a start. One scan of the stored revisions, run by run, restores the index, the compaction queues and the
+// keys of leases. If the last holder has saved its index, only later revisions are read:
+//
+//     saved index  +  later revisions  +  deletions that were compacted since (`Forgotten`)  -  what finished compactions have deleted
+//
+// The records may come from another server's snapshot, so they are checked. A store that cannot be right is refused with the place of the
+// error, never repaired by guessing.
+
+import Primitives
+
+/// Why a store cannot be used.
+package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
+    case badRevisionKey([UInt8])
+    case badKeyValue(Revision)
+    case outOfOrder(Revision)
+    case badCompactionRecord(String)
+    /// A bad record of any table but that of revisions.
+    case badRecord(StoreTable, [UInt8])
+
+    package var description: String { "the store is damaged: \(cause). Replace the member from a healthy one, or restore a backup." }
+
+    package var cause: String {
+        switch self {
+        case .badRevisionKey(let key): "its key table holds \(Hexadecimal.encode(key)), which is not a revision"
+        case .badKeyValue(let revision): "the pair stored at revision \(revision) cannot be decoded"
+        case .outOfOrder(let revision): "the pair stored at revision \(revision) does not follow the one before it"
+        case .badCompactionRecord(let name): "its record \(name) is no revision"
+        case .badRecord(let table, let record): "its table \(table.bucketName) holds an invalid record, \(Hexadecimal.encode(record))"
+        }
+    }
+}
+
+/// What restored versions have replaced, and tombstones among them. A compaction wants them in the order of revisions.
+struct RestoredGarbage {
+    private var superseded: [KeyValueStore.Garbage] = []
+    private var tombstones: [KeyValueStore.Garbage] = []
+
+    mutating func note(_ change: KeyIndex.Change, _ version: KeyVersion) {
+        if version.isTombstone { tombstones.append(KeyValueStore.Garbage(version.revision, change.entry)) }
+        if let before = change.before, !before.isTombstone { superseded.append(KeyValueStore.Garbage(version.revision, change.entry)) }
+    }
+
+    /// Those of later calls must be newer.
+    consuming func move(to superseded: inout PagedList<KeyValueStore.Garbage>, _ tombstones: inout PagedList<KeyValueStore.Garbage>) {
+        for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
+        for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
+    }
+}
+
+extension KeyValueStore {
+    /// Takes all revisions from the store, or those after a saved index.
+    /// - Parameter runsOf: how many revisions are sorted and taken at a time.
+    func restore(
+        _ saved: SavedIndex?, forgotten: [UInt8], runsOf: Int, _ attach: (_ key: [UInt8], _ lease: Int64) -> Void
+    ) throws(RestoreError) {
+        let view = store.view()
+        let scheduled = try compactionRecord(MetaKey.scheduledCompaction, view) ?? -1
+        let finished = try compactionRecord(MetaKey.finishedCompaction, view) ?? -1
+        var reader = RunReader(revisionsMost: runsOf)
+        if let saved {
+            take(saved)
+            let revision = saved.currentRevision
+            reader.begin(after: revision, Forgotten.list(forgotten, after: revision, below: max(scheduled, finished)))
+        }
+
+        var failure: RestoreError?
+        var leases: [[UInt8]: Int64]?
+        store.read(reader, waiting: breather.pause) { run in
+            if run.count > 0 {
+                var known = leases ?? Dictionary(saved?.leases.map { ($0.key, $0.lease) } ?? []) { $1 }
+                leases = nil
+                take(run, &known)
+                leases = known
+            }
+            orphans += run.orphans
+            currentRevision = max(currentRevision, run.newestRevision)
+            unsavedRevisions += run.count
+            failure = run.failure
+            return failure == nil
+        }
+        if let failure { throw failure }
+
+        if let saved, finished > saved.finishedCompaction { dropGone(finished) }
+        compactedRevision = max(scheduled, finished)
+        finishedCompaction = finished
+        // Another server's compaction may have deleted the newest record.
+        currentRevision = max(currentRevision, 1, compactedRevision)
+        if let leases {
+            for (key, lease) in leases.sorted(by: { $0.key.rawSpan.compare($1.key.rawSpan) < 0 }) { attach(key, lease) }
+        } else {
+            for (key, lease) in saved?.leases ?? [] { attach(key, lease) }
+        }
+    }
+
+    private func take(_ saved: SavedIndex) {
+        currentRevision = saved.currentRevision
+        (superseded, tombstones, orphans) = (saved.superseded, saved.tombstones, saved.orphans)
+    }
+
+    /// A compaction that was finished after the index was saved has deleted this from the store.
+    private func dropGone(_ finished: Int64) {
+        compactedRevision = finished
+        while let (garbage, isTombstone) = nextGarbage(limit: finished) {
+            _ = drop(garbage, isTombstone)
+            breather.step()
+        }
+        orphans.removeAll { $0.revision.main <= finished }
+    }
+
+    private func compactionRecord(_ name: [UInt8], _ view: any StoreView) throws(RestoreError) -> Int64? {
+        var isThere = false
+        var revision: Int64?
+        view.get(.meta, name.rawSpan) { value in
+            guard let value else { return }
+            isThere = true
+            revision = RevisionKey.decode(value)?.revision.main
+        }
+        if isThere && revision == nil { throw .badCompactionRecord(String(decoding: name, as: UTF8.self)) }
+        return revision
+    }
+
+    private func take(_ run: RestoredRun, _ leases: inout [[UInt8]: Int64]) {
+        var garbage = RestoredGarbage()
+        run.forEach { key, version, storedBytes, lease in
+            let change = index.restore(key, version)
+            if !version.isTombstone { index.entries.setStoredBytes(change.entry, storedBytes) }
+            garbage.note(change, version)
+            if lease != 0 {
+                leases[[UInt8](key)] = lease
+            } else if !leases.isEmpty && change.before != nil {
+                leases.removeValue(forKey: [UInt8](key))
+            }
+            breather.step()
+        }
+        garbage.move(to: &superseded, &tombstones)
+    }
+}

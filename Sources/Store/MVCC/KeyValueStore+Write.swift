@@ -1,0 +1,153 @@
+// Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
+//
+// A transaction that changes very many keys may rest (`breather`), and the owner may serve others meanwhile. It sets `isConcealed` for as
+// long: then everything that is read is read as of `currentRevision`, where the unfinished changes are not seen.
+//
+// One put costs: an index descent, the stored bytes (the one copy of key and value), three small appends.
+
+import Primitives
+
+extension KeyValueStore {
+    package func beginWrite() {
+        invariant(!isWriting, "transactions do not nest")
+        hide()
+        isWriting = true
+        operationsBefore = operations.sum
+        if changes.capacity > 65_536 { (spentChanges, changes) = (changes, []) } else { changes.removeAll(keepingCapacity: true) }
+        hasOwnChanges = false
+    }
+
+    /// Ends the transaction. True when it has changed something. The change then has the revision `currentRevision`.
+    @discardableResult
+    package func endWrite() -> Bool {
+        invariant(isWriting, "a transaction that is closed was opened")
+        if let beforeEndOfWrite, !changes.isEmpty { beforeEndOfWrite() }
+        isWriting = false
+        if operations.sum > operationsBefore + 1 { operations.transactions += 1 }
+        if changes.isEmpty { return false }
+        currentRevision += 1
+        return true
+    }
+
+    /// The revision that reads see. Inside a transaction that has changed something, this is already the new one.
+    package var visibleRevision: Int64 { isInside && !changes.isEmpty ? currentRevision + 1 : currentRevision }
+
+    /// Whether the caller is part of the write transaction.
+    var isInside: Bool { isWriting && !isConcealed }
+
+    /// The revision at which the index shows the present to the caller. The newest revisions are found fastest, and .max means them.
+    var newest: Int64 { isConcealed ? currentRevision : .max }
+
+    /// Writes a new version of a key.
+    package func put(_ key: RawSpan, _ value: RawSpan, lease: Int64) {
+        invariant(isWriting, "puts are inside a transaction")
+        breather.step()
+        noteOwn(key)
+        operations.puts += 1
+        operations.putBytes += UInt64(key.byteCount + value.byteCount)
+        let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
+        let change = index.put(key, revision)
+        if let before = change.before, !before.isTombstone { superseded.append(Garbage(revision, change.entry)) }
+        let place = batch.putRevision(
+            revision, key: key, value: value, create: change.after.createRevision, version: change.after.version,
+            lease: lease)
+        index.entries.setStoredBytes(change.entry, place.stored.count)
+        activity.note(key, before: change.before.map { bytesTaken($0) } ?? 0, after: place.stored.count)
+        record(revision, change.after, lease, place)
+    }
+
+    /// Writes a new version of a key with its current value, and with its current lease when `lease` is nil.
+    package func putKeepingValue(_ key: RawSpan, lease: Int64?) throws(KeyValueError) {
+        guard let (current, parts) = currentParts(key) else { throw .keyNotFound }
+        put(key, current.rawSpan.extracting(parts.value), lease: lease ?? parts.lease)
+    }
+
+    /// Writes a new version of a key with its current lease.
+    package func putKeepingLease(_ key: RawSpan, _ value: RawSpan) throws(KeyValueError) {
+        guard let (_, parts) = currentParts(key) else { throw .keyNotFound }
+        put(key, value, lease: parts.lease)
+    }
+
+    /// Deletes all keys of a range in order, and returns their number. `end`: as in `range`.
+    package func deleteRange(_ key: RawSpan, _ end: RawSpan) -> Int {
+        invariant(isWriting, "deletes are inside a transaction")
+        operations.deletes += 1
+        if end.byteCount == 0 {
+            let ref = index.find(key)
+            guard ref != 0, !index.entries.isTombstone(ref) else { return 0 }
+            delete(key)
+            return 1
+        }
+        makeRoom(forDeleting: count(key, end, at: .max))
+        let (index, before) = (index, changes.count)
+        var scan = index.scan(from: key, to: end, isOpen: KeyValueStore.isOpenEnd(end))
+        while true {
+            let ref = index.nextAlive(&scan)
+            if ref == 0 { return changes.count - before }
+            let (revision, place) = writeTombstone(index.key(ref))
+            noteDeleted(index.deleteLast(of: &scan, revision), revision, place)
+        }
+    }
+
+    /// A list of very many changes that grows takes milliseconds each time it is moved, so it gets its whole room at first.
+    package func makeRoom(forDeleting count: Int) {
+        guard count > 1_000 else { return }
+        // Something may follow: the end of the lease, the rest of the transaction, the consistent index.
+        changes.makeRoom(for: count + 1_000)
+        batch.makeRoom(for: count + 1_000)
+    }
+
+    /// Deletes an existing key.
+    private func delete(_ key: RawSpan) {
+        let (revision, place) = writeTombstone(key)
+        noteDeleted(index.delete(key, revision), revision, place)
+    }
+
+    /// This comes before the change of the index, because the key may be borrowed from it.
+    private func writeTombstone(_ key: RawSpan) -> (Revision, place: (key: Range<Int>, stored: Range<Int>)) {
+        breather.step()
+        noteOwn(key)
+        let revision = Revision(main: currentRevision + 1, sub: Int64(changes.count))
+        return (revision, batch.putTombstone(revision, key: key))
+    }
+
+    private func noteDeleted(_ change: KeyIndex.Change, _ revision: Revision, _ place: (key: Range<Int>, stored: Range<Int>)) {
+        let index = index
+        activity.note(index.key(change.entry), before: change.before.map { bytesTaken($0) } ?? 0, after: 0)
+        superseded.append(Garbage(revision, change.entry))
+        tombstones.append(Garbage(revision, change.entry))
+        record(revision, change.after, 0, place)
+    }
+
+    /// Members must look at every change for keys that tell them something. Here that costs two comparisons.
+    @inline(__always)
+    private func noteOwn(_ key: RawSpan) {
+        // "covey.io"
+        if key.byteCount >= 8, key.eightBytes(at: 0).littleEndian == 0x6f69_2e79_6576_6f63 { hasOwnChanges = true }
+    }
+
+    private func record(
+        _ revision: Revision, _ version: KeyVersion, _ lease: Int64, _ place: (key: Range<Int>, stored: Range<Int>)
+    ) {
+        unsavedRevisions += 1
+        pending.append(
+            PendingRevisions.Item(
+                revision: revision, isTombstone: version.isTombstone, batch: batch.number, stored: place.stored))
+        changes.append(
+            Change(
+                revision: revision, isDelete: version.isTombstone, createRevision: version.createRevision,
+                version: version.version, lease: lease, key: place.key, stored: place.stored, batch: batch.number))
+    }
+
+    private func currentParts(_ key: RawSpan) -> (bytes: [UInt8], parts: StoredKeyValue)? {
+        guard let version = index.version(of: key, at: newest) else { return nil }
+        var bytes: [UInt8] = []
+        appendStored(version.revision, to: &bytes)
+        guard let parts = StoredKeyValue(bytes.rawSpan) else { unreachable("stored bytes are a KeyValue") }
+        return (bytes, parts)
+    }
+
+    /// A single zero byte as the end of a range means "no end".
+    @inline(__always)
+    static func isOpenEnd(_ end: RawSpan) -> Bool { end.byteCount == 1 && end[byte: 0] == 0 }
+}

@@ -1,0 +1,325 @@
+// The multi-version key-value store of one member. The index of keys and revisions is in memory. The versions themselves are
+// encoded KeyValue bytes in an OrderedStore. Revisions that are written but not yet durable are held in between.
+//
+//     put  ->  index (which revision)  +  batch (the bytes, once)  ->  takeBatch -> OrderedStore -> batchCommitted
+//     read ->  index -> pending revisions, or a view of the OrderedStore -> bytes copied into the answer
+//
+// One thread owns the store. It groups calls into turns and ends each with `endTurn`, so that no view of the store is kept. It also
+// decides when a batch is big or old enough, submits it, and reports when it is durable.
+//
+// Promises: a write transaction takes effect as a whole, under one revision. Reads return what was written, durable or not. After a
+// restart the same index, revisions and hashes come back.
+//
+// Parts: +Write (transactions), +Range (reads), +Compaction, +Restore, +Hash; the tree is KeyIndex.
+
+import Primitives
+
+/// Why a request cannot be served.
+package enum KeyValueError: Error, Equatable, Sendable {
+    /// The requested revision was compacted.
+    case compacted
+    /// The requested revision is greater than the current one.
+    case future
+    /// A put should keep the value or lease of a key that does not exist, or an operation contains no request.
+    case keyNotFound
+    /// A put names a lease that does not exist.
+    case leaseNotFound
+    /// The rest of a large sorted answer cannot be found beside the others that are under way.
+    case noRoomToSort
+}
+
+package struct OperationCounts: Sendable {
+    package var ranges: UInt64 = 0
+    package var puts: UInt64 = 0
+    /// The bytes of keys and values that were put.
+    package var putBytes: UInt64 = 0
+    package var deletes: UInt64 = 0
+    /// The number of transactions with more than one operation.
+    package var transactions: UInt64 = 0
+    /// The number of revisions deleted by compactions.
+    package var compacted: UInt64 = 0
+
+    var sum: UInt64 { ranges + puts + deletes }
+}
+
+package final class KeyValueStore {
+    /// A change by the last write transaction. `withChange` finds its bytes in the current batch.
+    package struct Change: Sendable {
+        package var revision: Revision
+        package var isDelete: Bool
+        /// Zero for a deletion.
+        package var createRevision: Int64
+        package var version: Int64
+        package var lease: Int64
+        var key: Range<Int>
+        var stored: Range<Int>
+        var batch: UInt64
+    }
+
+    /// A revision that a compaction will delete: the oldest one in the history of `entry`. In `superseded` it is a pair that was
+    /// replaced or deleted at `main`, and it can go once `main` is compacted. In `tombstones` it is the tombstone of `main` itself,
+    /// and it can go when it is below the compacted revision, even if the key was written again.
+    struct Garbage {
+        var main: Int64
+        var sub: UInt32
+        var entry: KeyIndex.Ref
+
+        init(_ revision: Revision, _ entry: KeyIndex.Ref) {
+            main = revision.main
+            sub = UInt32(revision.sub)
+            self.entry = entry
+        }
+
+        var revision: Revision { Revision(main: main, sub: Int64(sub)) }
+    }
+
+    /// The revision of the last transaction that changed something; 1 when there was none.
+    package internal(set) var currentRevision: Int64 = 1
+    /// Revisions below this one cannot be read; -1 before the first compaction.
+    package internal(set) var compactedRevision: Int64 = -1
+    /// The last compaction that was finished. Its record may not be in the store yet.
+    package internal(set) var finishedCompaction: Int64 = -1
+
+    /// The changes for the next commit. The owner adds everything that belongs to the same moment, such as the consistent index.
+    package var batch: StoreBatch
+
+    /// The changes of the current or last write transaction, in the order of execution.
+    package internal(set) var changes: [Change] = []
+    /// A very long list of them, which leaves as `LargeMemory` with the next commit.
+    var spentChanges: [Change]?
+    /// Some of them are of keys that begin with covey.io, which members read themselves.
+    var hasOwnChanges = false
+    package internal(set) var isWriting = false
+    /// The owner answers others while a long write transaction rests. They see the store as it was before (see `newest`).
+    package var isConcealed = false
+    /// Called when a transaction has made its changes and can still rest, for whoever has to go through all of them.
+    package var beforeEndOfWrite: (() -> Void)?
+
+    /// Whether compactions remember the hash at their revision, so that members can compare it. Each time this reads everything
+    /// below the compacted revision.
+    package var remembersCompactionHashes = false
+    package internal(set) var rememberedHashes: [StoreHash] = []
+
+    let store: any OrderedStore
+    /// Called for each key in operations on many keys.
+    package let breather: Breather
+    /// The number of operations since the start, for metrics.
+    package var operations = OperationCounts()
+    /// Where most is written.
+    package var activity = PrefixActivity()
+    var operationsBefore: UInt64 = 0
+    let index: KeyIndex
+    var pending = PendingRevisions()
+    private var turnView: (any StoreView)?
+    /// Set while other threads may look at the keys (`ShownKeys`).
+    var hideKeys: (() -> Void)?
+
+    /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
+    var superseded = PagedList<Garbage>()
+    var tombstones = PagedList<Garbage>()
+    /// Stored revisions without a key. The next compaction at or above them deletes them.
+    var orphans: [(revision: Revision, isTombstone: Bool)] = []
+    /// The revisions that are being read in pieces.
+    let held = HeldRevisions()
+    let sortingRoom = SortingRoom()
+    /// The hash that a compaction computes before it deletes anything.
+    var compactionHash: HashJob?
+    var isRestored = false
+    /// The revision of the saved index that the store keeps; .max when it keeps none.
+    package internal(set) var savedRevision: Int64 = .max
+    /// How many revisions were written since then, or are there at all.
+    package internal(set) var unsavedRevisions = 0
+    /// Whether every record was read when the store was opened, which also finds those that are damaged.
+    package let hasReadAll: Bool
+
+    // Reused memory, which is empty between calls.
+    private var revisionKey = [UInt8](repeating: 0, count: RevisionKey.putCount)
+    var scratch: [UInt8] = []
+    var gatheredKeys: [UInt8] = []
+    var knownCounts = KnownCounts()
+
+    /// Opens the content of `store` and rebuilds the index. `attach` is called for each existing key with a lease, in the order of
+    /// keys.
+    package convenience init(
+        _ store: any OrderedStore, breather: Breather = Breather(), attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
+    ) throws(RestoreError) {
+        try self.init(store, breather: breather, runsOf: RunReader.revisionsMost, attach: attach)
+    }
+
+    /// `runsOf`: see `restore`.
+    init(
+        _ store: any OrderedStore, breather: Breather = Breather(), runsOf: Int,
+        attach: (_ key: [UInt8], _ lease: Int64) -> Void = { _, _ in }
+    ) throws(RestoreError) {
+        self.store = store
+        self.breather = breather
+        batch = StoreBatch(number: store.committedBatch + 1)
+        let file = store.savedIndex()
+        let saved = file.flatMap { SavedIndex($0.reader, breather) }
+        hasReadAll = saved == nil
+        index = saved?.index ?? KeyIndex()
+        try restore(saved, forgotten: file?.forgotten ?? [], runsOf: runsOf, attach)
+        if let saved, store.keepSavedIndex() { savedRevision = saved.currentRevision }
+        isRestored = true
+    }
+
+    /// The number of existing keys.
+    package var keyCount: Int { index.aliveCount }
+    /// The memory of the index, and how much of it is in use.
+    package var indexAllocatedBytes: Int { index.arena.allocatedBytes }
+    package var indexUsedBytes: Int { index.arena.usedBytes }
+    /// The number of revisions that may not be durable yet, and the size of the submitted batches with them.
+    package var pendingRevisions: Int { pending.count }
+    package var pendingBytes: Int { pending.sealedBytes + batch.bytes.count }
+
+    // MARK: Batches
+
+    /// Returns the batch to submit next. This object keeps its bytes as well, without copying them as long as nobody changes the
+    /// returned value. So everything that belongs to the batch must be added through `batch` first.
+    package func takeBatch() -> StoreBatch {
+        invariant(!isWriting, "a batch is taken between transactions")
+        hide()
+        let taken = batch
+        pending.seal(taken.number, taken.bytes)
+        batch = StoreBatch(number: taken.number + 1, like: taken)
+        return taken
+    }
+
+    /// Called when all batches up to this number are durable. Every later view shows them.
+    @discardableResult
+    package func batchCommitted(_ number: UInt64) -> LargeMemory? {
+        turnView = nil
+        hide()
+        let large = pending.drop(through: number)
+        guard let changes = spentChanges.take() else { return large }
+        return LargeMemory(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
+    }
+
+    /// Releases the view of the store that the reads of this turn have shared.
+    package func endTurn() { turnView = nil }
+
+    /// The view that reads of this turn share.
+    var view: any StoreView {
+        if let turnView { return turnView }
+        let view = store.view()
+        turnView = view
+        return view
+    }
+
+    // MARK: Stored bytes
+
+    /// Gives access to the stored bytes of a revision.
+    func withStored(_ revision: Revision, _ body: (RawSpan) -> Void) {
+        guard let item = pending.find(revision) else { return fetch(revision, body) }
+        let bytes = item.batch == batch.number ? batch.bytes : pending.bytes(item.batch)
+        body(bytes.rawSpan.extracting(item.stored))
+    }
+
+    /// Appends the stored bytes of a revision.
+    func appendStored(_ revision: Revision, to bytes: inout [UInt8]) { withStored(revision) { bytes.append($0) } }
+
+    /// Appends the stored bytes of a revision as a field: tag, length and bytes.
+    func appendStored(_ revision: Revision, field tag: UInt8, to bytes: inout [UInt8]) {
+        if let item = pending.find(revision) {
+            if item.batch == batch.number {
+                FieldWriter.bytes(tag, item.stored, of: batch.bytes, &bytes)
+            } else {
+                FieldWriter.bytes(tag, item.stored, of: pending.bytes(item.batch), &bytes)
+            }
+            return
+        }
+        fetch(revision) { FieldWriter.bytes(tag, $0, &bytes) }
+    }
+
+    /// Revisions from this one on are read from `pending`.
+    var firstPending: Revision { pending.firstRevision ?? Revision(main: .max) }
+
+    /// Appends the stored bytes of revisions that are not pending as fields.
+    func appendStored(keys: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) {
+        var missing = 0
+        view.get(.key, each: RevisionKey.putCount, of: keys) {
+            if let stored = $0 { FieldWriter.bytes(tag, stored, &bytes) } else { missing += 1 }
+        }
+        if missing > 0 { view.failMissing("\(missing) revisions") }
+        breather.noteLookUp()
+    }
+
+    private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {
+        RevisionKey.write(revision, over: &revisionKey)
+        // The local variable keeps this object's field free during the call.
+        let key = revisionKey
+        var isFound = false
+        breather.noteLookUp()
+        view.get(.key, key.rawSpan) {
+            if let stored = $0 {
+                isFound = true
+                body(stored)
+            }
+        }
+        if !isFound { view.failMissing("a revision, \(revision),") }
+    }
+
+    /// Calls `body` for each record with from <= key < to in the order of revisions, durable or not, until it returns false.
+    func scanRecords(from: [UInt8], to: [UInt8], _ body: (_ key: RawSpan, _ stored: RawSpan) -> Bool) {
+        // Pending records are read from memory, because the store may already have some of them.
+        var limit = to
+        if let first = pending.firstRevision {
+            let start = RevisionKey.encode(Revision(main: first.main))
+            if start.compare(to.rawSpan) < 0 { limit = start }
+        }
+        var goesOn = true
+        if from.compare(limit.rawSpan) < 0 {
+            view.scan(.key, from: from, to: limit) { key, stored in
+                breather.noteNextRecord()
+                goesOn = body(key, stored)
+                return goesOn
+            }
+        }
+        guard goesOn, pending.count > 0 else { return }
+        var i = RevisionKey.decode(from.rawSpan).map { pending.index(of: $0.revision) } ?? 0
+        while i < pending.count {
+            let item = pending[i]
+            let key = RevisionKey.encode(item.revision, isTombstone: item.isTombstone)
+            if key.compare(to.rawSpan) >= 0 { return }
+            let bytes = item.batch == batch.number ? batch.bytes : pending.bytes(item.batch)
+            if !body(key.rawSpan, bytes.rawSpan.extracting(item.stored)) { return }
+            i += 1
+        }
+    }
+
+    /// Gives access to the key and the stored bytes of a change. They are valid until the next transaction begins.
+    package func withChange(_ change: Change, _ body: (_ key: RawSpan, _ stored: RawSpan) -> Void) {
+        let bytes = change.batch == batch.number ? batch.bytes : pending.bytes(change.batch)
+        body(bytes.rawSpan.extracting(change.key), bytes.rawSpan.extracting(change.stored))
+    }
+
+    /// The current version of a key.
+    package struct Current: Equatable {
+        package var modRevision: Int64
+        package var createRevision: Int64
+        package var version: Int64
+        var revision: Revision
+    }
+
+    package func current(_ key: RawSpan) -> Current? {
+        guard let version = index.version(of: key, at: newest) else { return nil }
+        return Current(
+            modRevision: version.revision.main, createRevision: version.createRevision, version: version.version,
+            revision: version.revision)
+    }
+
+    /// Appends the current KeyValue of a key as a field. False when the key does not exist.
+    package func appendCurrent(_ key: RawSpan, field tag: UInt8, to bytes: inout [UInt8]) -> Bool {
+        guard let version = index.version(of: key, at: newest) else { return false }
+        appendStored(version.revision, field: tag, to: &bytes)
+        return true
+    }
+
+    /// The encoded KeyValue of a key at a revision; nil when the key did not exist then.
+    package func keyValue(_ key: RawSpan, at main: Int64) -> [UInt8]? {
+        guard let version = index.version(of: key, at: main) else { return nil }
+        var bytes: [UInt8] = []
+        appendStored(version.revision, to: &bytes)
+        return bytes
+    }
+}

@@ -1,0 +1,165 @@
+// The durable storage of the state machine: a set of tables, each an ordered map from bytes to bytes. LMDBStore is the real one;
+// InMemoryStore serves tests and the simulator.
+//
+// Writes are asynchronous and in order. The owner collects changes in a StoreBatch and submits it. The store commits batches one
+// after the other on its own thread, each atomically and durably. A reader sees what was committed when it was opened. The owner
+// keeps submitted changes in memory until it learns that their batch is committed (see MVCC's pending revisions). Each batch also
+// carries the consistent index of its data.
+
+import Primitives
+
+/// The tables, with the names and the order of the buckets in snapshot files.
+package enum StoreTable: UInt8, CaseIterable, Sendable {
+    case alarm, auth, authRoles, authUsers, cluster, key, lease, members, membersRemoved, meta
+
+    package var bucketName: String {
+        switch self {
+        case .membersRemoved: "members_removed"
+        default: "\(self)"
+        }
+    }
+}
+
+/// Changes to be committed together. All bytes lie in one buffer, in order, so that handing a batch to another thread moves one
+/// allocation.
+package struct StoreBatch: Sendable {
+    package enum Operation: Sendable {
+        /// Writes a pair. `append`: the key is greater than every other key in the table.
+        case put(StoreTable, key: Range<Int>, value: Range<Int>, append: Bool)
+        case delete(StoreTable, key: Range<Int>)
+        case clear(StoreTable)
+        /// See `forget`.
+        case forget(Range<Int>)
+    }
+
+    package internal(set) var bytes: [UInt8] = []
+    package internal(set) var operations: [Operation] = []
+    /// The owner's number for this batch, which is reported when it is committed.
+    package var number: UInt64
+
+    package init(number: UInt64) { self.number = number }
+
+    package var isEmpty: Bool { operations.isEmpty }
+
+    /// Roughly how much memory the batch takes.
+    package var memoryBytes: Int { bytes.count + operations.count * MemoryLayout<Operation>.stride }
+
+    package mutating func put(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan, append: Bool = false) {
+        let keyRange = write(key)
+        let valueRange = write(value)
+        operations.append(.put(table, key: keyRange, value: valueRange, append: append))
+    }
+
+    package mutating func put(_ table: StoreTable, _ key: [UInt8], _ value: [UInt8], append: Bool = false) {
+        put(table, key.rawSpan, value.rawSpan, append: append)
+    }
+
+    package mutating func delete(_ table: StoreTable, _ key: RawSpan) {
+        let range = write(key)
+        operations.append(.delete(table, key: range))
+    }
+
+    package mutating func delete(_ table: StoreTable, _ key: [UInt8]) { delete(table, key.rawSpan) }
+
+    package mutating func clear(_ table: StoreTable) { operations.append(.clear(table)) }
+
+    /// For deletions, whose keys are rarely longer. Memory that is never written to costs nothing.
+    mutating func makeRoom(for more: Int) {
+        operations.makeRoom(for: more)
+        bytes.makeRoom(for: more * 128)
+    }
+
+    private mutating func write(_ span: RawSpan) -> Range<Int> {
+        let start = bytes.count
+        bytes.append(span)
+        return start..<bytes.count
+    }
+}
+
+/// A consistent view of what was committed when the view was opened. Only one thread may use it. Open one each turn and release it
+/// soon, because an open view stops the store from reusing pages.
+package protocol StoreView: AnyObject {
+    /// Calls `body` with the borrowed value, or with nil.
+    func get(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void)
+
+    /// The same for many keys of `keyBytes` each, stored one behind the other. `body` is called for each in turn.
+    func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void)
+
+    /// Calls `body` for each pair with from <= key < to in ascending order, until it returns false. `to`: nil for no end.
+    func scan(_ table: StoreTable, from: [UInt8], to: [UInt8]?, _ body: (_ key: RawSpan, _ value: RawSpan) -> Bool)
+
+    /// The number of pairs in the table.
+    func count(_ table: StoreTable) -> Int
+
+    /// Reports damage that only the reader can recognize to the owner. A member does not return from this: it repairs its store.
+    func reportDamage(_ what: String)
+}
+
+extension StoreView {
+    package func reportDamage(_ what: String) {}
+
+    /// The index names revisions that the store lacks. No correct response is possible.
+    func failMissing(_ revisions: String) -> Never {
+        let what = "the index names \(revisions) that the store lacks"
+        reportDamage(what)
+        unreachable(what)
+    }
+
+    package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
+        for start in stride(from: 0, to: keys.byteCount, by: keyBytes) {
+            get(table, keys.extracting(start..<start + keyBytes), body)
+        }
+    }
+}
+
+/// Reads through a store from one end to the other, one piece at a time.
+package protocol PieceReader: Sendable {
+    associatedtype Piece: Sendable
+
+    /// The next piece; nil at the end.
+    mutating func next(_ view: any StoreView) -> Piece?
+}
+
+package protocol OrderedStore: AnyObject {
+    /// Returns a view of everything committed so far.
+    func view() -> any StoreView
+
+    /// Calls `take` for one piece after the other, until it returns false. A store may make them ahead of time, on another thread.
+    /// - Parameter waiting: called every few milliseconds while the next piece is not there yet.
+    func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool)
+
+    /// What was saved of the index; nil when there is nothing, or when somebody has written who did not keep it.
+    func savedIndex() -> SavedIndexFile?
+
+    /// The index was made from the saved one. If true, the store keeps from now on what is forgotten, so that it can be used again.
+    /// Otherwise the first commit makes it useless.
+    func keepSavedIndex() -> Bool
+
+    /// Submits changes, which are committed after all earlier ones. Does not wait.
+    func submit(_ batch: StoreBatch)
+
+    /// The number of the newest batch that is committed and durable; 0 when there is none.
+    var committedBatch: UInt64 { get }
+
+    /// How much space the store takes in the file system, and how much of it contains data.
+    var allocatedBytes: Int { get }
+    var usedBytes: Int { get }
+}
+
+extension OrderedStore {
+    package func savedIndex() -> SavedIndexFile? { nil }
+    package func keepSavedIndex() -> Bool { false }
+
+    package func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool) {
+        var reader = reader
+        let view = view()
+        while let piece = reader.next(view), take(piece) {}
+    }
+}
+
+extension Array {
+    /// Takes the memory for so many further elements now. Twice as much as before at least, so that this can be called again and again.
+    mutating func makeRoom(for more: Int) {
+        if count + more > capacity { reserveCapacity(Swift.max(count + more, 2 * capacity)) }
+    }
+}

@@ -1,0 +1,118 @@
+// The list of revisions that are written but not yet known to be durable. Readers find them here, and only here. The bytes lie in
+// the batches that carry them, so nothing is stored twice.
+//
+//     batches    | 7 (submitted) | 8 (submitted) | 9 (being filled, belongs to KeyValueStore) |
+//     revisions  | 100.0  101.0  |  102.0 102.1  |  103.0 ...                                  |
+//
+// Invariant: revisions ascend, and none after the first one is missing.
+
+import Primitives
+
+/// What is no longer needed, and takes milliseconds to give back to the system. Any thread may do that.
+package struct LargeMemory: Sendable {
+    static let bytesMin = 4 << 20
+
+    let bytes: [UInt8]
+    let items: [[PendingRevisions.Item]]
+    var changes: [KeyValueStore.Change] = []
+}
+
+struct PendingRevisions {
+    struct Item: Sendable {
+        var revision: Revision
+        var isTombstone: Bool
+        var batch: UInt64
+        /// Where the stored bytes are in the batch.
+        var stored: Range<Int>
+    }
+
+    private var items = PagedList<Item>()
+    /// The bytes of submitted batches, with consecutive numbers. They are released one by one, because during continuous writes
+    /// there is always one that waits.
+    private var sealed = Deque<(number: UInt64, bytes: [UInt8])>()
+    private(set) var sealedBytes = 0
+
+    var count: Int { items.count }
+    var firstRevision: Revision? { items.isEmpty ? nil : items[0].revision }
+
+    subscript(_ i: Int) -> Item { items[i] }
+
+    mutating func append(_ item: Item) { items.append(item) }
+
+    /// Called when the current batch was submitted to the store.
+    mutating func seal(_ number: UInt64, _ bytes: [UInt8]) {
+        sealed.append((number, bytes))
+        sealedBytes += bytes.count
+    }
+
+    /// Called when everything up to this batch is durable.
+    mutating func drop(through number: UInt64) -> LargeMemory? {
+        var large: LargeMemory?
+        while let first = sealed.first, first.number <= number {
+            sealedBytes -= first.bytes.count
+            sealed.removeFirst()
+            let list = items.takeFirst(items.prefixCount { $0.batch <= first.number })
+            if first.bytes.count >= LargeMemory.bytesMin { large = LargeMemory(bytes: first.bytes, items: list) }
+        }
+        return large
+    }
+
+    /// Nil when the revision is not pending, because the store has it.
+    func find(_ revision: Revision) -> Item? {
+        guard let first = firstRevision, first <= revision else { return nil }
+        // Most transactions change one key, so the difference of the revisions is a good first guess.
+        let guess = Int(revision.main - first.main)
+        if guess < items.count && items[guess].revision == revision { return items[guess] }
+        let i = items.prefixCount { $0.revision < revision }
+        invariant(i < items.count && items[i].revision == revision, "revision \(revision) is pending")
+        return items[i]
+    }
+
+    /// The number of items before `revision`.
+    func index(of revision: Revision) -> Int { items.prefixCount { $0.revision < revision } }
+
+    /// Bytes of a submitted batch.
+    func bytes(_ number: UInt64) -> [UInt8] {
+        guard let first = sealed.first else { unreachable("batch \(number) is not pending") }
+        return sealed[Int(number - first.number)].bytes
+    }
+}
+
+extension StoreBatch {
+    /// Encodes one revision of a key. Returns where its stored bytes are, and where the key is within them.
+    mutating func putRevision(
+        _ revision: Revision, key: RawSpan, value: RawSpan, create: Int64, version: Int64, lease: Int64
+    ) -> (key: Range<Int>, stored: Range<Int>) {
+        let start = bytes.count
+        RevisionKey.append(revision, isTombstone: false, to: &bytes)
+        let stored = bytes.count
+        StoredKeyValue.append(
+            key: key, value: value, create: create, mod: revision.main, version: version, lease: lease, to: &bytes)
+        operations.append(.put(.key, key: start..<stored, value: stored..<bytes.count, append: true))
+        let keyStart = stored + 1 + FieldWriter.varintCount(UInt64(key.byteCount))
+        return (keyStart..<keyStart + key.byteCount, stored..<bytes.count)
+    }
+
+    mutating func putTombstone(_ revision: Revision, key: RawSpan) -> (key: Range<Int>, stored: Range<Int>) {
+        let start = bytes.count
+        RevisionKey.append(revision, isTombstone: true, to: &bytes)
+        let stored = bytes.count
+        FieldWriter.bytes(0x0a, key, &bytes)
+        operations.append(.put(.key, key: start..<stored, value: stored..<bytes.count, append: true))
+        let keyStart = bytes.count - key.byteCount
+        return (keyStart..<bytes.count, stored..<bytes.count)
+    }
+
+    mutating func deleteRevision(_ revision: Revision, isTombstone: Bool) {
+        let start = bytes.count
+        RevisionKey.append(revision, isTombstone: isTombstone, to: &bytes)
+        operations.append(.delete(.key, key: start..<bytes.count))
+    }
+
+    /// Reserves as much memory as the previous batch needed, so that the new one need not move while it grows.
+    init(number: UInt64, like previous: borrowing StoreBatch) {
+        self.init(number: number)
+        bytes.reserveCapacity(min(previous.bytes.count, 1 << 20))
+        operations.reserveCapacity(min(previous.operations.count, 4096))
+    }
+}

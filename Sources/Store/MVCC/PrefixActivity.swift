@@ -1,0 +1,103 @@
+// Which keys are written most, and which grow fastest, by prefix and over the last hour. It is an estimate that costs a change a few
+// additions: of each 64 KiB that are written one change is looked at, and stands for all of them. So a prefix counts by its bytes and
+// not by the number of its keys, and whoever writes gigabytes cannot hide among many.
+//
+//     /registry/pods/default/web   counts in /registry/pods/; keys without a slash count together
+
+import Primitives
+
+package struct PrefixActivity: Sendable {
+    package struct Line: Equatable, Sendable {
+        package var prefix: Bytes
+        /// What was written there: keys and values as they are stored.
+        package var written = 0
+        /// By how much the present versions of keys take more than before; below zero when they take less.
+        package var growth = 0
+    }
+
+    /// How many bytes one change stands for.
+    package static let step = 64 << 10
+    /// A period is five minutes.
+    package static let periods = 12
+    /// In one period. The one with the least makes room for another.
+    static let prefixesMax = 128
+    private static let prefixBytesMax = 128
+
+    private struct Sum: Sendable {
+        var written = 0
+        var growth = 0
+        var moved = 0
+    }
+
+    /// The present period is the last one.
+    private var sums: [[Bytes: Sum]] = [[:]]
+    private var untilWritten = step / 2
+    private var untilMoved = step / 2
+
+    package init() {}
+
+    /// `before`, `after`: what the key took, and takes now.
+    @inline(__always)
+    mutating func note(_ key: RawSpan, before: Int, after: Int) {
+        untilWritten -= after
+        untilMoved -= abs(after - before)
+        if untilWritten <= 0 || untilMoved <= 0 { take(key, isMore: after > before) }
+    }
+
+    private mutating func take(_ key: RawSpan, isMore: Bool) {
+        let prefix = Self.prefix(key)
+        var sum = sums[sums.count - 1][prefix] ?? makeRoom()
+        while untilWritten <= 0 {
+            untilWritten += Self.step
+            sum.written += Self.step
+        }
+        while untilMoved <= 0 {
+            untilMoved += Self.step
+            sum.moved += Self.step
+            sum.growth += isMore ? Self.step : -Self.step
+        }
+        sums[sums.count - 1][prefix] = sum
+    }
+
+    private mutating func makeRoom() -> Sum {
+        let last = sums.count - 1
+        if sums[last].count >= Self.prefixesMax {
+            let least = sums[last].min { ($0.value.written + $0.value.moved, $0.key) < ($1.value.written + $1.value.moved, $1.key) }
+            if let least { sums[last][least.key] = nil }
+        }
+        return Sum()
+    }
+
+    /// Five minutes have passed.
+    package mutating func turnOver() {
+        sums.append([:])
+        if sums.count > Self.periods { sums.removeFirst() }
+    }
+
+    /// Of the last hour: those with the most written, and those that grew or shrank most.
+    package func busiest(_ count: Int) -> [Line] {
+        var all: [Bytes: Sum] = [:]
+        for period in sums {
+            for (prefix, sum) in period {
+                all[prefix, default: Sum()].written += sum.written
+                all[prefix, default: Sum()].growth += sum.growth
+            }
+        }
+        let lines = all.map { Line(prefix: $0.key, written: $0.value.written, growth: $0.value.growth) }
+        let byWritten = lines.sorted { ($1.written, $0.prefix) < ($0.written, $1.prefix) }.prefix(count)
+        let byGrowth = lines.sorted { (abs($1.growth), $0.prefix) < (abs($0.growth), $1.prefix) }.prefix(count).filter { $0.growth != 0 }
+        return byWritten + byGrowth.filter { line in !byWritten.contains { $0.prefix == line.prefix } }
+    }
+
+    /// Up to the second slash after the beginning; empty for a key without one.
+    package static func prefix(_ key: RawSpan) -> Bytes {
+        var (end, parts) = (0, 0)
+        for place in 1..<max(1, min(key.byteCount, prefixBytesMax)) where key[byte: place] == UInt8(ascii: "/") {
+            (end, parts) = (place + 1, parts + 1)
+            if parts == 2 { break }
+        }
+        return Bytes(key.extracting(first: end))
+    }
+}
+
+private func < (a: (Int, Bytes), b: (Int, Bytes)) -> Bool { a.0 != b.0 ? a.0 < b.0 : a.1.lexicographicallyPrecedes(b.1) }

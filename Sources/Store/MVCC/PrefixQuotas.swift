@@ -1,0 +1,210 @@
+// How much room the keys below a prefix may take: their present versions, as they are stored.
+//
+// The rules are ordinary keys, `covey.io/quotas/PREFIX` with the limit as value, so they are replicated, backed up and restored
+// with the data, by members of etcd as well. They are judged before a request is proposed, never when an entry is applied: there every
+// member has to do the same, and those of etcd know no quotas (ADR 20). History is not counted, so quotas do not isolate tenants.
+//
+//     quotas.update(after changes)  ->  what each prefix takes now
+//     quotas.refusal(growth)        ->  the first quota that a request would exceed
+
+import Primitives
+import Protobuf
+
+package final class PrefixQuotas {
+    package static let home = Bytes("covey.io/quotas/".utf8)
+    /// More are not enforced: each change of a key is compared with all of them.
+    package static let countMax = 256
+
+    package struct Quota: Equatable, Sendable {
+        package var prefix: Bytes
+        package var limit: Int
+        package var used = 0
+        /// By requests that are on their way.
+        package var promised = 0
+    }
+
+    package private(set) var quotas: [Quota] = []
+    /// Rules that are no numbers, or too many.
+    package private(set) var ignored: [Bytes] = []
+
+    package init() {}
+
+    package var isEmpty: Bool { quotas.isEmpty }
+
+    // MARK: What is there
+
+    /// Reads the rules, and counts what is below each prefix: when there is a store, or another store.
+    package func reload(_ kv: KeyValueStore) { readRules(kv, counted: []) }
+
+    /// Counting may rest. Requests are judged by the former rules until it is done, and may be promised room meanwhile.
+    private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
+        var (rules, unfit) = ([Quota](), [Bytes]())
+        kv.forEachPair(below: Self.home) { key, value in
+            let prefix = Bytes(key.extracting(Self.home.count..<key.byteCount))
+            guard rules.count < Self.countMax, let limit = Self.limit(value) else { return unfit.append(prefix) }
+            rules.append(Quota(prefix: prefix, limit: limit))
+        }
+        for place in rules.indices {
+            let prefix = rules[place].prefix
+            rules[place].used = counted.first { $0.prefix == prefix }?.used ?? kv.bytesStored(below: prefix)
+        }
+        for place in rules.indices { rules[place].promised = quotas.first { $0.prefix == rules[place].prefix }?.promised ?? 0 }
+        (quotas, ignored) = (rules, unfit)
+    }
+
+    /// Decimal bytes, as `covey quota set` writes them.
+    private static func limit(_ value: RawSpan) -> Int? {
+        guard value.byteCount <= 18 else { return nil }
+        return Int(String(decoding: Bytes(value), as: UTF8.self)).flatMap { $0 >= 0 ? $0 : nil }
+    }
+
+    /// Call this at the end of each transaction that has changed something. Returns true when the rules have changed.
+    @discardableResult
+    package func update(_ kv: KeyValueStore) -> Bool {
+        if !quotas.isEmpty { count(kv) }
+        guard kv.hasOwnChanges, changesRule(kv) else { return false }
+        readRules(kv, counted: quotas)
+        return true
+    }
+
+    private func changesRule(_ kv: KeyValueStore) -> Bool {
+        kv.changes.contains { change in
+            kv.breather.step()
+            var isRule = false
+            kv.withChange(change) { key, _ in isRule = Self.isRule(key) }
+            return isRule
+        }
+    }
+
+    /// To count what is left costs less than to look up so many.
+    private static let changesMax = 10_000
+
+    private func count(_ kv: KeyValueStore) {
+        if kv.changes.count > Self.changesMax {
+            for place in quotas.indices { quotas[place].used = kv.bytesStored(below: quotas[place].prefix) }
+            return
+        }
+        // A transaction can both put and delete a key. The second change then replaces the first, not the previous revision.
+        var sizes: [Bytes: Int] = [:]
+        for change in kv.changes {
+            kv.withChange(change) { key, stored in
+                guard quotas.contains(where: { Self.isBelow(key, $0.prefix) }) else { return }
+                let size = change.isDelete ? 0 : stored.byteCount
+                let earlier = kv.changes.count > 1 ? sizes.updateValue(size, forKey: Bytes(key)) : nil
+                let growth = size - (earlier ?? kv.bytesStored(key, at: change.revision.main - 1))
+                for place in quotas.indices where Self.isBelow(key, quotas[place].prefix) { quotas[place].used += growth }
+            }
+            kv.breather.step()
+        }
+    }
+
+    package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, home) }
+
+    /// Whether an encoded put may be that of a rule. It is asked of each one, and so looks only at a byte or two of the key, which clients
+    /// encode first. A rule that is encoded in another way holds as well, but is counted without a rest.
+    package static func mayBeRule(put: RawSpan) -> Bool {
+        put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
+    }
+
+    /// How many keys have to be counted when this put is applied.
+    package static func keysCounted(for put: RawSpan, _ kv: KeyValueStore) -> Int {
+        guard mayBeRule(put: put), let request = try? PutRequestView(decoding: put), isRule(request.key) else { return 0 }
+        let prefix = Bytes(request.key.extracting(home.count..<request.key.byteCount))
+        let end = rangeEnd(ofPrefix: prefix)
+        return kv.count(from: prefix.rawSpan, to: end.rawSpan)
+    }
+
+    static func isBelow(_ key: RawSpan, _ prefix: Bytes) -> Bool {
+        key.byteCount >= prefix.count && key.extracting(first: prefix.count).elementsEqual(prefix.rawSpan)
+    }
+
+    // MARK: What is asked for
+
+    /// What a request would add below each prefix it touches.
+    package struct Growth: Equatable, Sendable {
+        fileprivate(set) var byPrefix: [(prefix: Bytes, bytes: Int)] = []
+        package var isEmpty: Bool { byPrefix.isEmpty }
+
+        package static func == (a: Growth, b: Growth) -> Bool {
+            a.byPrefix.elementsEqual(b.byPrefix) { $0.prefix == $1.prefix && $0.bytes == $1.bytes }
+        }
+    }
+
+    package func growth(ofPut request: borrowing PutRequestView, _ kv: KeyValueStore) -> Growth {
+        var sums = [Int](repeating: 0, count: quotas.count)
+        add(request, kv, &sums)
+        return growth(sums)
+    }
+
+    /// An upper bound for a transaction that `TxnRules.check` has accepted. For each prefix the branch that adds more counts.
+    ///
+    /// Deletions and shrinking puts earn no credit. Space is free only once they are applied: before that, any number of operations
+    /// and concurrent requests could claim the same bytes.
+    package func growth(ofTxn request: RawSpan, _ kv: KeyValueStore) -> Growth {
+        var sums = [Int](repeating: 0, count: quotas.count)
+        add(request, kv, &sums)
+        return growth(sums)
+    }
+
+    private func growth(_ sums: [Int]) -> Growth {
+        Growth(byPrefix: zip(quotas, sums).filter { $1 > 0 }.map { ($0.prefix, $1) })
+    }
+
+    private func add(_ request: borrowing PutRequestView, _ kv: KeyValueStore, _ sums: inout [Int]) {
+        // Whoever is out of room can still be given some; and what keeps its value keeps its size.
+        if Self.isRule(request.key) || request.ignoreValue { return }
+        var growth: Int?
+        for place in quotas.indices where Self.isBelow(request.key, quotas[place].prefix) {
+            let bytes = growth ?? max(0, Self.bytesStored(request) - kv.bytesStored(request.key, at: kv.newest))
+            growth = bytes
+            sums[place] += bytes
+        }
+    }
+
+    /// As it will be, but for the length of three numbers.
+    private static func bytesStored(_ request: borrowing PutRequestView) -> Int {
+        StoredKeyValue.count(
+            key: request.key.byteCount, value: request.value.byteCount, create: 1 << 20, mod: 1 << 20, version: 1, lease: request.lease)
+    }
+
+    /// The checks of the request have read it, and bounded how deep it goes.
+    private func add(_ txn: RawSpan, _ kv: KeyValueStore, _ sums: inout [Int]) {
+        let request = TxnDecoding.txn(txn)
+        var branches = [sums, sums]
+        add(request.success, kv, &branches[0])
+        add(request.failure, kv, &branches[1])
+        for place in sums.indices { sums[place] = max(branches[0][place], branches[1][place]) }
+    }
+
+    private func add(_ operations: borrowing RepeatedPayloads, _ kv: KeyValueStore, _ sums: inout [Int]) {
+        var all = operations.makeIterator()
+        while let bytes = all.next() {
+            let operation = TxnDecoding.operation(bytes)
+            switch operation.requestField {
+            case 2: add(TxnDecoding.put(operation.requestPut), kv, &sums)
+            case 4: add(operation.requestTxn, kv, &sums)
+            default: break
+            }
+        }
+    }
+
+    /// The first quota there is no room in; nil when there is room.
+    package func refusal(_ growth: Growth) -> Quota? {
+        for (prefix, bytes) in growth.byPrefix {
+            guard let quota = quotas.first(where: { $0.prefix == prefix }) else { continue }
+            if quota.used + quota.promised + bytes > quota.limit { return quota }
+        }
+        return nil
+    }
+
+    /// Room for a request that is on its way, until `release`.
+    package func promise(_ growth: Growth) { change(growth, by: 1) }
+    package func release(_ growth: Growth) { change(growth, by: -1) }
+
+    private func change(_ growth: Growth, by sign: Int) {
+        for (prefix, bytes) in growth.byPrefix {
+            guard let place = quotas.firstIndex(where: { $0.prefix == prefix }) else { continue }
+            quotas[place].promised = max(0, quotas[place].promised + sign * bytes)
+        }
+    }
+}

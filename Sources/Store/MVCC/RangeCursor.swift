@@ -1,0 +1,213 @@
+// Reads a range in pieces, so that neither the answer nor the time it takes has to fit into one turn. Together the pieces are the
+// answer at one revision: later writes are not seen, and compaction keeps what is still to be read (`HeldRevisions`).
+//
+//     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
+//     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
+//     find(&cursor) until finished  -> the pairs (`FoundPairs`)
+//
+// In the order of keys, either way and with or without filters, a cursor consists of one key, so its size does not depend on the length of
+// the answer. An answer in another order has to be found first (`RangeSearch`), and without a small limit needs 24 bytes for each pair.
+
+import Primitives
+
+package struct RangeCursor {
+    /// The revision of the whole answer.
+    package var revision: Int64 { hold.revision }
+    package private(set) var isFinished = false
+    /// Whether there are keys beyond the limit. Valid when the cursor is finished.
+    package private(set) var more = false
+    package private(set) var count: Int64 = 0
+
+    let options: RangeOptions
+    private let hold: RevisionHold
+    private var source: Source
+    private var remaining: Int
+    /// The number of pairs that were returned, and of keys that were counted after the limit.
+    private var given: Int64
+    private var walked: Int64
+    /// The last key of the answer, when the limit cuts it off.
+    private var last: [UInt8]?
+    /// The number of keys in the whole range, if it is known from the start. For the current revision, two descents are enough to
+    /// count them.
+    private var total: Int64?
+
+    private enum Source {
+        /// The keys from one on, up to another one or to the end.
+        case keys(from: [UInt8], to: [UInt8], isOpen: Bool)
+        /// Copies of the cursor share the search: whichever comes first goes on with it.
+        case search(RangeSearch, next: Int)
+    }
+
+    fileprivate init(
+        _ source: [UInt8], to end: [UInt8], isOpen: Bool, _ options: RangeOptions, _ hold: RevisionHold, given: Int, walked: Int64,
+        last: [UInt8]? = nil, total: Int64?
+    ) {
+        self.source = .keys(from: source, to: end, isOpen: isOpen)
+        self.options = options
+        self.hold = hold
+        remaining = options.countOnly ? 0 : options.limit > 0 ? Int(options.limit) - given : Int.max
+        self.given = Int64(given)
+        self.walked = walked
+        self.last = last
+        self.total = total
+    }
+
+    fileprivate init(_ search: RangeSearch, _ options: RangeOptions, _ hold: RevisionHold) {
+        source = .search(search, next: 0)
+        self.options = options
+        self.hold = hold
+        (remaining, given, walked) = (0, 0, 0)
+    }
+
+    /// Takes over the counts of a copy that went ahead, so that keys are counted only once.
+    package mutating func learn(from ahead: RangeCursor) {
+        invariant(ahead.isFinished, "a count is known at the end")
+        (total, more) = (ahead.count, ahead.more)
+    }
+
+    func check(_ store: KeyValueStore) throws(KeyValueError) {
+        // The store was replaced by another member's, in which this revision may be incomplete.
+        if hold.held !== store.held { throw .compacted }
+        if case .search(let search, _) = source { try search.checkRoom() }
+    }
+
+    /// Visits the next pairs until `take` has enough, or until this many keys were visited.
+    @inline(__always)
+    mutating func advance(_ store: KeyValueStore, stepsMax: Int, _ take: (KeyVersion) -> Bool) {
+        if isFinished { return }
+        switch source {
+        case .keys(let from, let end, let isOpen):
+            guard let last = walk(store, from, end, isOpen, stepsMax, take) else { return finish(store, end) }
+            let index = store.index
+            let key = [UInt8](index.key(last))
+            source = options.keepsKeyOrder ? .keys(from: key + [0], to: end, isOpen: isOpen) : .keys(from: from, to: key, isOpen: false)
+        case .search(let search, var next):
+            if !search.isDone { search.step(store, hold, budget: stepsMax) }
+            guard search.isDone else { return }
+            let end = min(search.pairCount, next + stepsMax)
+            var goesOn = true
+            while goesOn && next < end {
+                goesOn = take(search[next])
+                next += 1
+            }
+            source = .search(search, next: next)
+            if next == search.pairCount { (isFinished, count, more) = (true, search.count, search.more) }
+        }
+    }
+
+    /// The last key that was visited; nil at the end of the answer.
+    @inline(__always)
+    private mutating func walk(
+        _ store: KeyValueStore, _ from: [UInt8], _ end: [UInt8], _ isOpen: Bool, _ stepsMax: Int, _ take: (KeyVersion) -> Bool
+    ) -> KeyIndex.Ref? {
+        let index = store.index
+        let (main, changes) = (revision, hold.changes)
+        let isNow = main >= store.currentRevision && !store.isWriting
+        let (ascends, filters) = (options.keepsKeyOrder, options.filters)
+        var scan = index.scan(from: from.rawSpan, to: end.rawSpan, isOpen: isOpen)
+        var steps = 0
+        while true {
+            // With a filter, only a further pair that passes it shows that there are more.
+            if remaining == 0 && total != nil && (!filters || more) { return nil }
+            let ref = !ascends ? index.previous(&scan) : isNow ? index.nextAlive(&scan) : index.next(&scan)
+            if ref == 0 { return nil }
+            if ascends { index.warm(&scan) }
+            steps += 1
+            var goesOn = true
+            if let version = index.entries.version(ref, at: main, changes: changes), !version.isTombstone {
+                walked += 1
+                let isWanted = !filters || (remaining > 0 || !more) && passes(version, store, &steps)
+                if isWanted && remaining > 0 {
+                    remaining -= 1
+                    given += 1
+                    if remaining == 0 && ascends && !filters { last = [UInt8](index.key(ref)) }
+                    goesOn = take(version)
+                } else if isWanted {
+                    more = true
+                }
+            }
+            if !goesOn || steps >= stepsMax || filters && store.breather.hasWaitedForDisk() { return ref }
+        }
+    }
+
+    private func passes(_ version: KeyVersion, _ store: KeyValueStore, _ steps: inout Int) -> Bool {
+        let needsRecord = version.version == 0 && (options.minCreateRevision != 0 || options.maxCreateRevision != 0)
+        if needsRecord { steps += options.stepsToRead(version) }
+        return options.accepts(create: (needsRecord ? store.complete(version) : version).createRevision, mod: version.revision.main)
+    }
+
+    private mutating func finish(_ store: KeyValueStore, _ end: [UInt8]) {
+        isFinished = true
+        count = total ?? walked
+        more = (options.filters ? more : count > given) && !options.countOnly
+        if more, hold.changes == 0, let last { store.knownCounts.note(revision, after: last.rawSpan, end.rawSpan, count - given) }
+    }
+}
+
+/// A version in an answer, without the fields that only sorting needed.
+struct ListedVersion {
+    private let main: Int64
+    private let sub: UInt32
+    private let storedBytes: UInt16
+
+    init(_ version: KeyVersion) {
+        main = version.revision.main
+        sub = UInt32(version.revision.sub)
+        storedBytes = version.storedBytes
+    }
+
+    var version: KeyVersion {
+        KeyVersion(revision: Revision(main: main, sub: Int64(sub)), isTombstone: false, storedBytes: storedBytes)
+    }
+}
+
+extension KeyValueStore {
+    /// Starts to read a range in pieces, in the order of keys. `end`: as in `range`.
+    package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
+        try checkRevision(options.revision)
+        let isNow = options.revision <= 0 || options.revision == currentRevision
+        return cursor(key, end, options, at: isNow ? newest : options.revision)
+    }
+
+    /// A whole answer in the order of keys.
+    func cursor(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) -> RangeCursor {
+        let from = [UInt8](key)
+        return RangeCursor(
+            from, to: end.byteCount == 0 ? from + [0] : [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options, hold(main),
+            given: 0, walked: 0, total: main == .max ? Int64(count(key, end, at: main)) : nil)
+    }
+
+    /// The rest of an answer in the order of keys, after an entry that was passed. `last`: the last one that was returned, if no other
+    /// one will be.
+    func cursor(
+        after ref: KeyIndex.Ref, _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64, given: Int, walked: Int64,
+        last: KeyIndex.Ref = 0
+    ) -> RangeCursor {
+        let index = index
+        return RangeCursor(
+            [UInt8](index.key(ref)) + [0], to: [UInt8](end), isOpen: KeyValueStore.isOpenEnd(end), options,
+            hold(main), given: given, walked: walked,
+            last: last == 0 ? nil : [UInt8](index.key(last)),
+            total: main == .max ? Int64(count(key, end, at: main)) : nil)
+    }
+
+    /// The rest of an answer in another order.
+    func cursor(over search: RangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
+        RangeCursor(search, options, hold(main))
+    }
+
+    /// Adds the size of the next pairs as fields with a tag of one byte. `budget`: roughly how many keys to visit.
+    package func measure(_ cursor: inout RangeCursor, budget: Int, _ bytes: inout Int) throws(KeyValueError) {
+        try cursor.check(self)
+        let keysOnly = cursor.options.keysOnly
+        var left = budget
+        var sum = 0
+        cursor.advance(self, stepsMax: budget) { version in
+            sum += fieldBytes(version, keysOnly: keysOnly)
+            // Reading from the store costs as much as visiting many keys.
+            left -= keysOnly || version.storedBytes == 0 ? 16 : 1
+            return left > 0 && !breather.hasWaitedForDisk()
+        }
+        bytes += sum
+    }
+}

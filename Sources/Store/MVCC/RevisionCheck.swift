@@ -1,0 +1,25 @@
+// Decodes the records of the key table, in order, and refuses those that the index cannot hold.
+
+import Primitives
+
+package struct RevisionCheck: Sendable {
+    private var previous = Revision(main: -1)
+
+    package init() {}
+
+    package mutating func decode(
+        _ key: RawSpan, _ value: RawSpan
+    ) throws(RestoreError) -> (revision: Revision, isTombstone: Bool, pair: StoredKeyValue) {
+        guard let (revision, isTombstone) = RevisionKey.decode(key) else { throw .badRevisionKey([UInt8](key)) }
+        // A put and a tombstone of the same revision have different keys in the table.
+        guard previous < revision else { throw .outOfOrder(revision) }
+        previous = revision
+        guard let pair = StoredKeyValue(value), pair.key.count <= KeyEntries.keyBytesMax else { throw .badKeyValue(revision) }
+        // A restore that raises the revision leaves a record without a key.
+        if isTombstone || pair.key.isEmpty { return (revision, isTombstone, pair) }
+        guard pair.modRevision == revision.main, pair.createRevision > 0, pair.version > 0, pair.version <= RevisionKey.mainMax else {
+            throw .badKeyValue(revision)
+        }
+        return (revision, isTombstone, pair)
+    }
+}

@@ -1,0 +1,175 @@
+// What a member leaves behind when it stops, so that its next start need not read every revision again: the index as it was in memory,
+// the queues of compactions, and the keys of leases.
+//
+//     numbers | superseded, tombstones, orphans | tree and arena | keys with their leases
+//
+// Blocks of the arena refer to each other by numbers that hold wherever the blocks are, so they are written and read as they are. That
+// makes ten million keys a matter of a second. A member that serves cannot stand still for so long, and writes `SavedKeys` instead.
+//
+// Either is the index as of one revision. Who keeps the file must know what has happened to the store since (`SavedIndexFile`). With any
+// doubt the index is built from the revisions.
+
+import Primitives
+
+/// Keeps what is written, in order. If that fails, nothing is there to be read.
+package protocol SavedIndexWriter: AnyObject {
+    func write(_ bytes: RawSpan)
+}
+
+/// Gives the bytes back in the same portions.
+package protocol SavedIndexReader: AnyObject {
+    /// Fills the memory. False when these are not the bytes that were written.
+    @unsafe func read(into memory: UnsafeMutableRawBufferPointer) -> Bool
+}
+
+/// A saved index that fits the store, and what the store alone no longer tells.
+package struct SavedIndexFile {
+    package var reader: any SavedIndexReader
+    /// `StoreBatch.forget`, one after the other. Some of it may be older than the index, or still be in the store.
+    package var forgotten: [UInt8]
+
+    package init(_ reader: any SavedIndexReader, forgotten: [UInt8]) {
+        self.reader = reader
+        self.forgotten = forgotten
+    }
+}
+
+extension SavedIndexWriter {
+    func write(_ numbers: [UInt64]) { if !numbers.isEmpty { write(unsafe numbers.span.bytes) } }
+}
+
+extension SavedIndexReader {
+    func numbers(_ count: Int) -> [UInt64]? {
+        var numbers = [UInt64](repeating: 0, count: count)
+        if count == 0 { return numbers }
+        // The memory is the array's own.
+        let isRead = unsafe numbers.withUnsafeMutableBytes { unsafe read(into: $0) }
+        return isRead ? numbers : nil
+    }
+
+    func bytes(_ count: Int) -> [UInt8]? {
+        var bytes = [UInt8](repeating: 0, count: count)
+        if count == 0 { return bytes }
+        let isRead = unsafe bytes.withUnsafeMutableBytes { unsafe read(into: $0) }
+        return isRead ? bytes : nil
+    }
+}
+
+struct SavedIndex {
+    /// Raise this whenever the same bytes would mean something else: here, and in KeyArena, KeyIndex, KeyNodes and KeyEntries.
+    /// `SavedIndexTests` has a file of this layout.
+    static let layout: UInt64 = 1
+
+    let index: KeyIndex
+    private(set) var currentRevision: Int64
+    private(set) var compactedRevision: Int64
+    private(set) var finishedCompaction: Int64
+    private(set) var superseded = PagedList<KeyValueStore.Garbage>()
+    private(set) var tombstones = PagedList<KeyValueStore.Garbage>()
+    private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
+    private(set) var leases: [(key: [UInt8], lease: Int64)] = []
+
+    /// Nil when something was written by another program, or is not what was written.
+    init?(_ file: any SavedIndexReader, _ breather: Breather = Breather()) {
+        guard let head = file.numbers(9) else { return nil }
+        func signed(_ i: Int) -> Int64 { Int64(bitPattern: head[i]) }
+        (currentRevision, compactedRevision, finishedCompaction) = (signed(1), signed(2), signed(3))
+        if head[0] == SavedKeys.layout {
+            index = KeyIndex()
+            guard let orphans = file.numbers(3 * Int(head[6])) else { return nil }
+            self.orphans = SavedIndex.orphans(orphans)
+            guard readKeys(file, breather) else { return nil }
+            return
+        }
+        guard head[0] == SavedIndex.layout else { return nil }
+        guard let superseded = SavedIndex.queue(file, Int(head[4])), let tombstones = SavedIndex.queue(file, Int(head[5])),
+            let orphans = file.numbers(3 * Int(head[6])), let index = KeyIndex(file), let leases = file.numbers(2 * Int(head[7])),
+            let keys = file.bytes(Int(head[8]))
+        else { return nil }
+        self.index = index
+        self.superseded = superseded
+        self.tombstones = tombstones
+        self.orphans = SavedIndex.orphans(orphans)
+        var start = 0
+        for i in stride(from: 0, to: leases.count, by: 2) {
+            let end = start + Int(leases[i])
+            self.leases.append((Array(keys[start..<end]), Int64(bitPattern: leases[i + 1])))
+            start = end
+        }
+    }
+
+    private mutating func readKeys(_ file: any SavedIndexReader, _ breather: Breather) -> Bool {
+        var garbage = RestoredGarbage()
+        var leases: [(key: [UInt8], lease: Int64)] = []
+        let index = index
+        let isWhole = SavedKeys.read(file) { key, version, lease in
+            let change = index.restore(key, version)
+            if version.storedBytes > 0 { index.entries.setStoredBytes(change.entry, Int(version.storedBytes)) }
+            garbage.note(change, version)
+            if lease != 0 { leases.append(([UInt8](key), lease)) }
+            breather.step()
+        }
+        self.leases = leases
+        garbage.move(to: &superseded, &tombstones)
+        return isWhole
+    }
+
+    private static func orphans(_ numbers: [UInt64]) -> [(revision: Revision, isTombstone: Bool)] {
+        stride(from: 0, to: numbers.count, by: 3).map { i in
+            (Revision(main: Int64(bitPattern: numbers[i]), sub: Int64(bitPattern: numbers[i + 1])), numbers[i + 2] != 0)
+        }
+    }
+
+    private static func queue(_ file: any SavedIndexReader, _ count: Int) -> PagedList<KeyValueStore.Garbage>? {
+        guard let numbers = file.numbers(2 * count) else { return nil }
+        var queue = PagedList<KeyValueStore.Garbage>()
+        for i in stride(from: 0, to: numbers.count, by: 2) {
+            let place = numbers[i + 1]
+            queue.append(
+                KeyValueStore.Garbage(
+                    Revision(main: Int64(bitPattern: numbers[i]), sub: Int64(place >> 32)), KeyIndex.Ref(truncatingIfNeeded: place)))
+        }
+        return queue
+    }
+}
+
+extension KeyValueStore {
+    /// A smaller index is made from the revisions in less time than a commit takes.
+    private static let savedBytesMin = 8 << 20
+
+    /// One that consists mostly of free blocks is better made anew: it will be smaller.
+    package var isIndexWorthSaving: Bool {
+        indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
+    }
+
+    /// Saves what a start would otherwise read from the revisions. Everything must be committed.
+    /// - Parameter leases: each key that has a lease, in the order of keys.
+    package func save(_ leases: [(key: [UInt8], lease: Int64)], to file: any SavedIndexWriter) {
+        invariant(!isWriting && pending.count == 0 && batch.isEmpty, "an index is saved when everything is in the store")
+        let keyBytes = leases.reduce(0) { $0 + $1.key.count }
+        file.write(
+            [
+                SavedIndex.layout, UInt64(bitPattern: currentRevision), UInt64(bitPattern: compactedRevision),
+                UInt64(bitPattern: finishedCompaction),
+            ] + [superseded.count, tombstones.count, orphans.count, leases.count, keyBytes].map { UInt64($0) })
+        file.write(numbers(superseded))
+        file.write(numbers(tombstones))
+        file.write(
+            orphans.flatMap { [UInt64(bitPattern: $0.revision.main), UInt64(bitPattern: $0.revision.sub), $0.isTombstone ? 1 : 0] })
+        index.save(to: file)
+        file.write(leases.flatMap { [UInt64($0.key.count), UInt64(bitPattern: $0.lease)] })
+        let keys = leases.flatMap(\.key)
+        if !keys.isEmpty { file.write(keys.rawSpan) }
+    }
+
+    private func numbers(_ queue: PagedList<Garbage>) -> [UInt64] {
+        var numbers: [UInt64] = []
+        numbers.reserveCapacity(2 * queue.count)
+        for i in 0..<queue.count {
+            let garbage = queue[i]
+            numbers.append(UInt64(bitPattern: garbage.main))
+            numbers.append(UInt64(garbage.sub) << 32 | UInt64(garbage.entry))
+        }
+        return numbers
+    }
+}

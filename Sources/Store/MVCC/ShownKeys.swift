@@ -1,0 +1,66 @@
+// The keys of a store as other threads may look at them, until its owner changes something. Before every change the store calls
+// `hide`, which must return only when nobody looks any more, and nobody will.
+//
+// The index is shared, and looking at it writes nothing. Pending revisions are a copy, which costs nothing as long as it is dropped
+// in `hide`.
+
+import Primitives
+
+// Safe to share under the rule above.
+package struct ShownKeys: @unchecked Sendable {
+    /// A heavier answer is not a small one. See `RangeOptions.weight`.
+    private static let weightMax = 64 << 10
+
+    package let revision: Int64
+    fileprivate let index: KeyIndex
+    fileprivate let pending: PendingRevisions
+    fileprivate let firstPending: Revision
+    fileprivate let openBatch: (number: UInt64, bytes: [UInt8])
+
+    /// Finds the pairs of a small range of the present, in the order of keys; nil for any other. They can be read later, from a view of
+    /// the store that was opened while these keys were shown.
+    package func find(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, into pairs: inout FoundPairs) -> RangeResult? {
+        guard !options.visitsAll else { return nil }
+        pairs.reset(options)
+        if end.byteCount == 0 {
+            guard let version = index.version(of: key, at: .max) else { return RangeResult() }
+            if options.countOnly { return RangeResult(count: 1) }
+            guard options.weight(version) <= Self.weightMax else { return nil }
+            add(version, &pairs)
+            return RangeResult(count: 1, pairs: 1)
+        }
+        let isOpen = KeyValueStore.isOpenEnd(end)
+        let count = isOpen ? index.countAlive(from: key) : index.countAlive(from: key, to: end)
+        if options.countOnly { return RangeResult(count: Int64(count)) }
+        let wanted = options.limit > 0 ? min(count, Int(options.limit)) : count
+        guard wanted <= Self.weightMax / 256 else { return nil }
+        var (scan, weight) = (index.scan(from: key, to: end, isOpen: isOpen), 0)
+        for _ in 0..<wanted {
+            let version = index.entries.latest(index.nextAlive(&scan))
+            weight += options.weight(version)
+            guard weight <= Self.weightMax else { return nil }
+            add(version, &pairs)
+        }
+        return RangeResult(count: Int64(count), more: wanted < count, pairs: wanted)
+    }
+
+    private func add(_ version: KeyVersion, _ pairs: inout FoundPairs) {
+        guard version.revision >= firstPending, let item = pending.find(version.revision) else { return pairs.add(version) }
+        let bytes = item.batch == openBatch.number ? openBatch.bytes : pending.bytes(item.batch)
+        pairs.add(stored: bytes.rawSpan.extracting(item.stored))
+    }
+}
+
+extension KeyValueStore {
+    package var isShown: Bool { hideKeys != nil }
+
+    package func show(hide: @escaping () -> Void) -> ShownKeys {
+        invariant(!isWriting && !isShown, "keys are shown once, between transactions")
+        hideKeys = hide
+        return ShownKeys(
+            revision: currentRevision, index: index, pending: pending, firstPending: firstPending, openBatch: (batch.number, batch.bytes))
+    }
+
+    /// The owner calls this, too, before it changes anything else that it has shown with the keys.
+    package func hide() { if hideKeys != nil { hideKeys.take()?() } }
+}

@@ -1,0 +1,60 @@
+// Reads a piece of history as it is stored, for programs that keep a copy of every change (`Changes.Read`). Any thread may do it. A
+// watcher would instead make the member's own thread build an event for each change.
+
+import Primitives
+
+package struct StoredChanges: Sendable {
+    /// For each change `P` or `D`, the length, and the pair as an event shows it.
+    package private(set) var records: [UInt8] = []
+    /// All changes up to this revision are included.
+    package private(set) var last: Int64
+    /// There are further changes in the store.
+    package private(set) var isMore = false
+    /// If not 0, the requested revision was compacted, and the history begins here.
+    package private(set) var compacted: Int64 = 0
+
+    /// Reads whole revisions from `first` on, up to `bytesMax`.
+    package init(from first: Int64, _ view: any StoreView, bytesMax: Int) {
+        let first = max(first, 1)
+        last = first - 1
+        let begin = max(Self.revision(MetaKey.scheduledCompaction, view), Self.revision(MetaKey.finishedCompaction, view))
+        // As for watchers, the changes of the compacted revision itself are kept.
+        if first < begin {
+            compacted = begin
+            return
+        }
+        var (records, last, isMore) = ([UInt8](), last, false)
+        view.scan(.key, from: RevisionKey.encode(Revision(main: first)), to: nil) { key, stored in
+            guard let (revision, isTombstone) = RevisionKey.decode(key) else { unreachable("keys of history are revisions") }
+            if revision.main != last {
+                if records.count >= bytesMax {
+                    isMore = true
+                    return false
+                }
+                if records.isEmpty { records.reserveCapacity(bytesMax + bytesMax / 8) }
+                last = revision.main
+            }
+            // A restore writes a record without a key to mark its revision.
+            guard stored.byteCount > 0, stored[byte: 0] == 0x0a else { return true }
+            if isTombstone {
+                // A deletion is stored with only its key, but readers also need its revision.
+                records.append(0x44)
+                FieldWriter.varint(UInt64(stored.byteCount + FieldWriter.numberCount(revision.main)), &records)
+                records.append(stored)
+                FieldWriter.number(0x18, revision.main, &records)
+            } else {
+                FieldWriter.bytes(0x50, stored, &records)
+            }
+            return true
+        }
+        (self.records, self.last, self.isMore) = (records, last, isMore)
+    }
+
+    private static func revision(_ name: [UInt8], _ view: any StoreView) -> Int64 {
+        var found: Int64 = 0
+        view.get(.meta, name.rawSpan) { value in
+            if let value, let key = RevisionKey.decode(value) { found = key.revision.main }
+        }
+        return found
+    }
+}

@@ -1,0 +1,123 @@
+// The events of one revision for one watcher, where that revision is too large to be encoded at once. They stay in the store, and are
+// read twice: to know the lengths of their messages, and at the pace of the client. Compactions leave them alone while this object lives.
+//
+//     measure ... measure -> ends        read ... read -> the `events` fields of these messages
+
+import Primitives
+
+package final class StoredEvents {
+    /// How much one call reads at most, in the weight of `WatchHub.weight`.
+    private static let stepWeight = 128 << 10
+
+    /// Where messages end; there are several when the watcher wants fragments. Valid when it has been measured.
+    package private(set) var ends: [Int] = []
+    /// The lowest revision that compactions must keep for it.
+    package var revision: Int64 { hold.revision }
+
+    /// The revision before that of the events, which has their previous pairs.
+    private let hold: RevisionHold
+    private let watcher: WatchHub.Watcher
+    private let withPrevious: Bool
+    private let messageBytesMax: Int
+    /// The changes of the revision, by their numbers, that are not measured and not read.
+    private var unmeasured: Range<Int64>
+    private var unread: Range<Int64>
+    private var measuredBytes = 0
+
+    /// `messageBytesMax`: events are split before they reach it.
+    init(_ watcher: WatchHub.Watcher, _ changes: Range<Int64>, _ hold: RevisionHold, messageBytesMax: Int, _ store: KeyValueStore) {
+        self.watcher = watcher
+        self.hold = hold
+        self.messageBytesMax = messageBytesMax
+        withPrevious = watcher.options.contains(.previousPairs) && hold.revision >= store.compactedRevision
+        (unmeasured, unread) = (changes, changes)
+    }
+
+    /// True when everything is measured.
+    package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
+        if unmeasured.isEmpty { return true }
+        unmeasured = try visit(unmeasured, store) { isDelete, stored, previous in
+            let size = WatchEventEncoder.size(
+                isDelete: isDelete, main: hold.revision + 1, storedBytes: stored.byteCount,
+                previousFieldBytes: previous.map { store.fieldBytes($0, keysOnly: false) } ?? 0)
+            let (inMessage, bytes) = (measuredBytes - (ends.last ?? 0), FieldWriter.bytesCount(size))
+            if inMessage > 0 && inMessage + bytes >= messageBytesMax { ends.append(measuredBytes) }
+            measuredBytes += bytes
+            return true
+        }
+        if unmeasured.isEmpty { ends.append(measuredBytes) }
+        return unmeasured.isEmpty
+    }
+
+    /// The next whole events, and no further one once they have `bytesMax`. There may be none, while other changes are passed.
+    package func read(_ store: KeyValueStore, bytesMax: Int) throws(KeyValueError) -> WatchEventBlock {
+        invariant(!unread.isEmpty, "as many events are read as were measured")
+        var encoder = WatchEventEncoder()
+        var pair: [UInt8] = []
+        unread = try visit(unread, store) { isDelete, stored, previous in
+            pair.removeAll(keepingCapacity: true)
+            if let previous { store.appendStored(previous.revision, to: &pair) }
+            encoder.append(isDelete: isDelete, main: hold.revision + 1, stored: stored, previous: previous == nil ? nil : pair)
+            return encoder.bytes.count < bytesMax
+        }
+        return encoder.block()
+    }
+
+    /// Everything at once, for simulated clients and tests.
+    package func whole(_ store: KeyValueStore) throws(KeyValueError) -> WatchEventBlock {
+        while try !measure(store) {}
+        var (bytes, eventEnds) = ([UInt8](), [Int]())
+        while bytes.count < measuredBytes {
+            let block = try read(store, bytesMax: 64)
+            eventEnds += block.ends.map { bytes.count + $0 }
+            bytes += block.bytes
+        }
+        return WatchEventBlock(bytes: bytes, ends: eventEnds)
+    }
+
+    /// Calls `take` for the watcher's changes until it returns false, or for one step. Returns the changes that are left.
+    private func visit(
+        _ changes: Range<Int64>, _ store: KeyValueStore, _ take: (_ isDelete: Bool, _ stored: RawSpan, _ previous: KeyVersion?) -> Bool
+    ) throws(KeyValueError) -> Range<Int64> {
+        // The store was replaced by another member's, in which this revision may be incomplete.
+        if hold.held !== store.held { throw .compacted }
+        let main = hold.revision + 1
+        var weight = 0
+        return store.scanChanges(changes, of: main) { _, isDelete, stored, parts in
+            let key = stored.extracting(parts.key)
+            weight += WatchHub.weight(stored.byteCount)
+            if watcher.wants(key, isDelete: isDelete) {
+                let previous = withPrevious && parts.createRevision != main ? store.index.version(of: key, at: main - 1) : nil
+                if let previous { weight += RangeOptions().weight(previous) / 2 }
+                if !take(isDelete, stored, previous) { return false }
+            }
+            return weight < Self.stepWeight && !store.breather.hasWaitedForDisk()
+        }
+    }
+}
+
+extension WatchHub.Watcher {
+    fileprivate func wants(_ changed: RawSpan, isDelete: Bool) -> Bool {
+        if options.contains(isDelete ? .dropsDeletes : .dropsPuts) { return false }
+        if end.isEmpty { return key.compare(changed) == 0 }
+        return key.compare(changed) <= 0 && (end.count == 1 && end[0] == 0 || end.compare(changed) > 0)
+    }
+}
+
+extension KeyValueStore {
+    /// Calls `body` for these changes of one revision until it returns false. Returns those that are left.
+    func scanChanges(
+        _ changes: Range<Int64>, of main: Int64, _ body: (_ sub: Int64, _ isDelete: Bool, _ stored: RawSpan, StoredKeyValue) -> Bool
+    ) -> Range<Int64> {
+        var next = changes.upperBound
+        let (from, to) = (Revision(main: main, sub: changes.lowerBound), Revision(main: main, sub: changes.upperBound))
+        scanRecords(from: RevisionKey.encode(from), to: RevisionKey.encode(to)) { key, stored in
+            guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
+            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
+            if body(revision.sub, isTombstone, stored, parts) { return true }
+            next = revision.sub + 1
+            return false
+        }
+        return next..<changes.upperBound
+    }
+}

@@ -1,0 +1,339 @@
+// Runs transactions. First all compares are evaluated, in the whole tree, on the state before. Then the operations that will run
+// are checked, and then they run in order, each seeing the effects of those before it. A transaction takes effect completely or not
+// at all, under one revision (docs/spec/requests.md#transactions).
+//
+// The request is read in place, and the answer is appended as encoded fields: `succeeded` and `responses` of a TxnResponse. The
+// caller writes the header before them, with the revision that the store has afterwards.
+
+import Primitives
+import Protobuf
+
+/// How to treat ranges directly in the branches of a logged transaction. Members that do not have to answer the client treat them
+/// differently, depending on the version (docs/spec/apply.md#logged-ranges).
+package struct TxnRanges: Sendable {
+    /// If a range names a revision that cannot be read, the whole transaction fails before it writes anything.
+    package var areChecked = true
+    /// Whether a response is needed, because somebody waits for it.
+    package var areAnswered = true
+
+    /// Pairs beyond this weight are left for later (`TxnOutcome.rest`).
+    package var weightMax = Int.max
+
+    package init(areChecked: Bool = true, areAnswered: Bool = true, weightMax: Int = .max) {
+        self.areChecked = areChecked
+        self.areAnswered = areAnswered
+        self.weightMax = weightMax
+    }
+}
+
+package struct TxnOutcome {
+    package var succeeded: Bool
+    /// Whether the transaction has changed something. The changes are in `KeyValueStore.changes`.
+    package var changed: Bool
+    /// A range that was not checked could not be read. The writes were done, and the client receives this error.
+    package var rangeError: KeyValueError?
+    /// What follows the part of the answer that was appended.
+    package var rest: AnswerRest?
+}
+
+extension KeyValueStore {
+    /// Runs an encoded TxnRequest that was accepted by `TxnRules.check`, here or at its proposer. An error means that nothing was
+    /// done.
+    /// `changed`: called before the end of a transaction that has changed something.
+    package func txn(
+        _ request: RawSpan, ranges: TxnRanges = TxnRanges(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
+        into body: inout [UInt8]
+    ) throws(KeyValueError) -> TxnOutcome {
+        // Compares are inside, so that the transaction can rest in those of very many keys.
+        beginWrite()
+        defer { endWrite() }
+        var run = try checkedRun(request, ranges, nil, leaseExists)
+        let rest = run.execute(request, self, &body)
+        if !changes.isEmpty { changed() }
+        return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, rest: rest)
+    }
+
+    /// The same for a transaction that only reads. It can also be answered while another one rests. With `compares`, the answer is
+    /// that of their revision.
+    package func readOnlyTxn(
+        _ request: RawSpan, compares: SettledCompares? = nil, weightMax: Int = .max, into body: inout [UInt8]
+    ) throws(KeyValueError) -> TxnOutcome {
+        var run = try checkedRun(request, TxnRanges(weightMax: weightMax), compares) { _ in true }
+        run.revision = compares?.revision
+        let before = operations.sum
+        let rest = run.execute(request, self, &body)
+        if operations.sum > before + 1 { operations.transactions += 1 }
+        return TxnOutcome(succeeded: run.path[0], changed: false, rangeError: run.rangeError, rest: rest)
+    }
+
+    private func checkedRun(
+        _ request: RawSpan, _ ranges: TxnRanges, _ compares: SettledCompares?, _ leaseExists: (Int64) -> Bool
+    ) throws(KeyValueError) -> TxnRun {
+        let path = compares?.path ?? Comparing(self, at: newest).path(request)
+        var run = TxnRun(path: path, ranges: ranges)
+        // The puts of the whole path are checked before its ranges. The order decides which error the client sees.
+        try run.checkPuts(request, self, leaseExists)
+        run.step = 0
+        if ranges.areChecked || path.count > 1 { try run.checkRanges(request, self, directRanges: ranges.areChecked) }
+        run.step = 0
+        return run
+    }
+
+    /// Lets a proposer check whether the ranges directly in the branch that would run now can be read. A put that will be refused
+    /// comes first, because its error is the one the client receives when the entry is applied.
+    package func checkDirectRanges(
+        _ request: RawSpan, compares: SettledCompares? = nil, leaseExists: (Int64) -> Bool
+    ) throws(KeyValueError) {
+        var run = TxnRun(path: compares?.path ?? Comparing(self, at: newest).path(request), ranges: TxnRanges())
+        do throws(KeyValueError) { try run.checkPuts(request, self, leaseExists) } catch { return }
+        run.step = 0
+        try run.checkDirectRanges(request, self)
+    }
+}
+
+/// One execution of a transaction along its chosen path.
+private struct TxnRun {
+    let path: [Bool]
+    let ranges: TxnRanges
+    /// The next transaction on the path.
+    var step = 0
+    /// For a transaction that only reads: the revision that it takes for the present.
+    var revision: Int64?
+    private var weightLeft: Int
+    var rangeError: KeyValueError?
+    /// The answers of operations are first built here, because their length precedes them.
+    private var room: [[UInt8]] = []
+
+    init(path: [Bool], ranges: TxnRanges) {
+        self.path = path
+        self.ranges = ranges
+        weightLeft = ranges.weightMax
+    }
+
+    // MARK: Checks
+
+    /// Checks the state before the transaction, so a key that an earlier operation creates does not count.
+    mutating func checkPuts(_ request: RawSpan, _ store: KeyValueStore, _ leaseExists: (Int64) -> Bool) throws(KeyValueError) {
+        var operations = next(request)
+        while let bytes = operations.next() {
+            let operation = TxnDecoding.operation(bytes)
+            switch operation.requestField {
+            case 2:
+                let put = TxnDecoding.put(operation.requestPut)
+                if put.ignoreValue || put.ignoreLease, store.current(put.key) == nil { throw .keyNotFound }
+                if put.lease != 0 && !leaseExists(put.lease) { throw .leaseNotFound }
+            case 4: try checkPuts(operation.requestTxn, store, leaseExists)
+            default: break
+            }
+        }
+    }
+
+    mutating func checkRanges(_ request: RawSpan, _ store: KeyValueStore, directRanges: Bool) throws(KeyValueError) {
+        var operations = next(request)
+        while let bytes = operations.next() {
+            let operation = TxnDecoding.operation(bytes)
+            switch operation.requestField {
+            case 1 where directRanges: try store.checkTxnRevision(TxnDecoding.range(operation.requestRange).revision)
+            case 4: try checkRanges(operation.requestTxn, store, directRanges: true)
+            default: break
+            }
+        }
+    }
+
+    /// Checks the ranges of the outer transaction, up to a nested one that will be refused when the entry is applied. Of two
+    /// errors, the client is told the one that comes first in the request.
+    mutating func checkDirectRanges(_ request: RawSpan, _ store: KeyValueStore) throws(KeyValueError) {
+        var operations = next(request)
+        while let bytes = operations.next() {
+            let operation = TxnDecoding.operation(bytes)
+            switch operation.requestField {
+            case 1: try store.checkTxnRevision(TxnDecoding.range(operation.requestRange).revision)
+            case 4:
+                do throws(KeyValueError) { try checkRanges(operation.requestTxn, store, directRanges: true) } catch { return }
+            default: break
+            }
+        }
+    }
+
+    /// The operations of the next transaction on the path.
+    @_lifetime(copy request)
+    private mutating func next(_ request: RawSpan) -> RepeatedPayloads.Iterator {
+        let txn = TxnDecoding.txn(request)
+        let chosen = path[step]
+        step += 1
+        return chosen ? txn.success.makeIterator() : txn.failure.makeIterator()
+    }
+
+    // MARK: Operations
+
+    /// Returns what follows `body`: everything from the first operation on whose pairs are left for later.
+    mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> AnswerRest? {
+        if path[step] { FieldWriter.number(0x10, 1, &body) }
+        var rest: AnswerRest?
+        var operations = next(request)
+        while let bytes = operations.next() {
+            let operation = TxnDecoding.operation(bytes)
+            var response = room.popLast() ?? []
+            var inner: AnswerRest?
+            switch operation.requestField {
+            case 1: inner = range(operation.requestRange, store, &response)
+            case 2: inner = put(operation.requestPut, store, &response)
+            case 3: inner = delete(operation.requestDeleteRange, store, &response)
+            case 4:
+                // The header of a nested answer exists, but is empty.
+                response.append(0x0a)
+                response.append(0)
+                inner = execute(operation.requestTxn, store, &response)
+            default: break
+            }
+            if inner != nil { (rest, weightLeft) = (rest ?? AnswerRest(), 0) }
+            if let rest {
+                rest.begin(operation.requestField == 0 ? [0x1a] : [0x1a, UInt8(operation.requestField << 3 | 2)])
+                rest.add(response)
+                if let inner { rest.add(inner) }
+                rest.end()
+            } else if ranges.areAnswered {
+                TxnRun.append(operation.requestField, response, &body)
+            }
+            response.removeAll(keepingCapacity: response.capacity <= 1 << 16)
+            room.append(response)
+        }
+        return rest
+    }
+
+    private mutating func spend(_ weight: Int, _ store: KeyValueStore) {
+        if weightLeft != .max { weightLeft = store.breather.hasWaitedForDisk() ? 0 : max(0, weightLeft - weight) }
+    }
+
+    private mutating func range(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+        guard ranges.areAnswered else { return nil }
+        let range = TxnDecoding.range(request)
+        var options = RangeOptions(range)
+        appendHeader(store, &response)
+        do throws(KeyValueError) {
+            if let revision {
+                if options.revision > revision { throw .future }
+                if options.revision <= 0 { options.revision = revision }
+            }
+            let result = try store.range(range.key, range.rangeEnd, options, weightMax: weightLeft, into: &response)
+            if let rest = result.rest { return AnswerRest(rest.cursor) }
+            result.appendCounts(to: &response)
+            spend(response.count + 256 * (options.visitsAll ? Int(result.count) : result.pairs), store)
+        } catch {
+            rangeError = rangeError ?? error
+        }
+        return nil
+    }
+
+    private mutating func put(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+        let put = TxnDecoding.put(request)
+        // A put cannot fail here, so the revision is the next one.
+        TxnRun.appendHeader(store.currentRevision + 1, &response)
+        var rest: AnswerRest?
+        if put.prevKv && ranges.areAnswered {
+            rest = store.listPrevious(put.key, request.extracting(first: 0), field: 0x12, weightMax: weightLeft, into: &response)
+            spend(response.count, store)
+        }
+        store.put(put)
+        return rest
+    }
+
+    private mutating func delete(_ request: RawSpan, _ store: KeyValueStore, _ response: inout [UInt8]) -> AnswerRest? {
+        let delete = TxnDecoding.delete(request)
+        var previous = room.popLast() ?? []
+        var rest: AnswerRest?
+        if delete.prevKv && ranges.areAnswered {
+            rest = store.listPrevious(delete.key, delete.rangeEnd, field: 0x1a, weightMax: weightLeft, into: &previous)
+            spend(previous.count, store)
+        }
+        let count = store.deleteRange(delete.key, delete.rangeEnd)
+        appendHeader(store, &response)
+        FieldWriter.number(0x10, Int64(count), &response)
+        response += previous
+        previous.removeAll(keepingCapacity: true)
+        room.append(previous)
+        return rest
+    }
+
+    /// A header that contains only the revision that is visible at this point.
+    private func appendHeader(_ store: KeyValueStore, _ response: inout [UInt8]) {
+        TxnRun.appendHeader(revision ?? store.visibleRevision, &response)
+    }
+
+    private static func appendHeader(_ revision: Int64, _ response: inout [UInt8]) {
+        response.append(0x0a)
+        response.append(UInt8(FieldWriter.numberCount(revision)))
+        FieldWriter.number(0x18, revision, &response)
+    }
+
+    /// Appends a ResponseOp to `responses`. Its fields have the same numbers as those of the request.
+    private static func append(_ field: UInt32, _ response: [UInt8], _ body: inout [UInt8]) {
+        body.append(0x1a)
+        if field == 0 {
+            body.append(0)
+            return
+        }
+        FieldWriter.varint(UInt64(FieldWriter.bytesCount(response.count)), &body)
+        FieldWriter.bytes(UInt8(field << 3 | 2), response.rawSpan, &body)
+    }
+}
+
+extension KeyValueStore {
+    /// A put whose conditions have been checked. A flag may ask to keep something that an earlier operation of the same transaction
+    /// deleted. Real members stop there; we continue with an empty value or no lease.
+    package func put(_ request: borrowing PutRequestView) {
+        do throws(KeyValueError) {
+            if request.ignoreValue {
+                try putKeepingValue(request.key, lease: request.ignoreLease ? nil : request.lease)
+            } else if request.ignoreLease {
+                try putKeepingLease(request.key, request.value)
+            } else {
+                put(request.key, request.value, lease: request.lease)
+            }
+        } catch {
+            put(request.key, request.value, lease: request.lease)
+        }
+    }
+}
+
+extension RangeOptions.Order {
+    fileprivate init(_ order: RangeRequest.SortOrder) {
+        switch order {
+        case .ascend: self = .ascend
+        case .descend: self = .descend
+        default: self = .none
+        }
+    }
+}
+
+extension RangeOptions.Target {
+    fileprivate init(_ target: RangeRequest.SortTarget) {
+        switch target {
+        case .version: self = .version
+        case .create: self = .create
+        case .mod: self = .mod
+        case .value: self = .value
+        default: self = .key
+        }
+    }
+}
+
+extension RangeOptions {
+    package init(_ request: borrowing RangeRequestView) {
+        limit = request.limit
+        revision = request.revision
+        keysOnly = request.keysOnly
+        countOnly = request.countOnly
+        minModRevision = request.minModRevision
+        maxModRevision = request.maxModRevision
+        minCreateRevision = request.minCreateRevision
+        maxCreateRevision = request.maxCreateRevision
+        if request.sortOrder.rawValue != 0 { order = Order(request.sortOrder) }
+        if request.sortTarget.rawValue != 0 { target = Target(request.sortTarget) }
+    }
+
+    /// Whether the numbers in a request are known. Others are refused (docs/spec/requests.md#ranges).
+    package static func isKnownSort(_ order: RangeRequest.SortOrder, _ target: RangeRequest.SortTarget) -> Bool {
+        (0...2).contains(order.rawValue) && (0...4).contains(target.rawValue)
+    }
+}

@@ -1,0 +1,98 @@
+// The events that watchers receive. The events of a message are encoded once, in the form of a WatchResponse (field 11), and all
+// watchers that want the same events get the same block.
+
+import Primitives
+
+/// Encoded events. They never change, so other threads may keep them.
+package final class WatchEventBlock: Sendable {
+    /// The `events` fields of a WatchResponse.
+    package let bytes: [UInt8]
+    /// The end of each event in `bytes`.
+    package let ends: [Int]
+
+    package init(bytes: [UInt8], ends: [Int]) {
+        self.bytes = bytes
+        self.ends = ends
+    }
+
+    package var count: Int { ends.count }
+}
+
+package struct WatchDelivery {
+    package enum Content {
+        /// Events in the order of revisions. `cuts`: where to split them into several messages. All but the last are marked as
+        /// fragments. Empty for a single message.
+        case events(WatchEventBlock, cuts: [Int])
+        /// The events of one large revision, which the sink reads from the store when its client takes them.
+        case stored(StoredEvents)
+        /// All events up to the revision were delivered.
+        case progress
+        /// The watcher has ended, because the history that it needs was compacted.
+        case compacted(Int64)
+    }
+
+    /// The stream, by the name that its owner gave it.
+    package var stream: UInt64
+    /// -1 when it concerns the whole stream.
+    package var watchID: Int64
+    /// The revision for the header; 0 when a watcher ends because of a compaction.
+    package var revision: Int64
+    package var content: Content
+}
+
+/// The receiver of deliveries. It must not call back into the hub.
+package protocol WatchSink: AnyObject {
+    /// Accepts a delivery as a whole, or returns false when the stream has no room. In that case the hub delivers nothing more to
+    /// the stream until `WatchHub.resume` is called.
+    func deliver(_ delivery: WatchDelivery) -> Bool
+}
+
+/// Collects encoded events.
+struct WatchEventEncoder {
+    private(set) var bytes: [UInt8] = []
+    private(set) var ends: [Int] = []
+
+    /// Appends an event about `key`. `stored`: the stored record of the change; `previous`: the pair before it.
+    mutating func append(isDelete: Bool, main: Int64, stored: RawSpan, previous: [UInt8]?) {
+        // A tombstone contains only its key, so the event adds the revision.
+        let kvCount = stored.byteCount + (isDelete ? FieldWriter.numberCount(main) : 0)
+        let count = WatchEventEncoder.size(
+            isDelete: isDelete, main: main, storedBytes: stored.byteCount,
+            previousFieldBytes: previous.map { FieldWriter.bytesCount($0.count) } ?? 0)
+        bytes.append(0x5a)
+        FieldWriter.varint(UInt64(count), &bytes)
+        if isDelete { FieldWriter.number(0x08, 1, &bytes) }
+        bytes.append(0x12)
+        FieldWriter.varint(UInt64(kvCount), &bytes)
+        bytes.append(stored)
+        if isDelete { FieldWriter.number(0x18, main, &bytes) }
+        if let previous { FieldWriter.bytes(0x1a, previous.rawSpan, &bytes) }
+        ends.append(bytes.count)
+    }
+
+    /// The size of an event, without its own tag and length.
+    static func size(isDelete: Bool, main: Int64, storedBytes: Int, previousFieldBytes: Int) -> Int {
+        (isDelete ? 2 : 0) + FieldWriter.bytesCount(storedBytes + (isDelete ? FieldWriter.numberCount(main) : 0)) + previousFieldBytes
+    }
+
+    consuming func block() -> WatchEventBlock { WatchEventBlock(bytes: bytes, ends: ends) }
+}
+
+extension WatchEventBlock {
+    /// Where to split the events so that each message stays below `messageMax`, with `envelope` additional bytes. A single larger
+    /// event is sent on its own. Empty when everything fits.
+    func cuts(messageMax: Int, envelope: Int) -> [Int] {
+        if count < 2 || bytes.count + envelope < messageMax { return [] }
+        var cuts: [Int] = []
+        var start = 0
+        var previous = 0
+        for end in ends {
+            if previous > start && end - start + envelope >= messageMax {
+                cuts.append(previous)
+                start = previous
+            }
+            previous = end
+        }
+        return cuts
+    }
+}

@@ -1,0 +1,219 @@
+// Lets lagging watchers catch up. One pass takes up to 512 of them and reads a slice of history, starting at the lowest revision
+// that any of them needs. Each watcher gets its part of the slice in one message (at most 1000 revisions). A watcher that has
+// reached the current revision is synced; the others wait for the next pass.
+//
+// A slice ends between revisions, so that the events of one revision stay together. It ends before a revision that is more than a slice
+// by itself. The next calls survey that one (`Passage`), and its events stay in the store until they are sent.
+
+import Primitives
+
+extension WatchHub {
+    private static var passWatchersMax: Int { 512 }
+    /// How many different revisions one message of history may contain.
+    private static var messageRevisionsMax: Int { 1000 }
+
+    struct Passage {
+        var survey: RevisionSurvey
+        var index: WatcherIndex
+        /// They are lagging, but not in the queue.
+        var waiting: [(watcher: Number, ticket: Int32)] = []
+    }
+
+    /// Makes one pass over about `budget` records of history. True when there is nothing left to do now.
+    @discardableResult
+    package func catchUp(_ store: KeyValueStore, _ sink: some WatchSink, budget: Int = 10_000) -> Bool {
+        if passage != nil {
+            goOnWithPassage(store, sink)
+            return !hasLagging
+        }
+        let picked = pick(store, sink)
+        guard let from = picked.map({ watchers[Int($0)].next }).min() else { return !hasLagging }
+        let slice = read(store, from: from, picked, budget: budget)
+        serve(picked, slice, store, sink)
+        return !hasLagging
+    }
+
+    private func goOnWithPassage(_ store: KeyValueStore, _ sink: some WatchSink) {
+        guard var passage = passage.take() else { return }
+        let isSameStore = passage.survey.hold.held === store.held
+        if isSameStore, !passage.survey.step(store, passage.index, watchers, weightMax: sliceWeight / 4) { return self.passage = passage }
+        for (number, ticket) in passage.waiting where watchers[Int(number)].state == .lagging && watchers[Int(number)].place == ticket {
+            removeLagging(number)
+            if isSameStore {
+                if let share = passage.survey.shares[number], !deliver(share, passage.survey.hold, to: number, store, sink) { continue }
+                watchers[Int(number)].next = passage.survey.main + 1
+            }
+            if watchers[Int(number)].next > store.currentRevision { addSynced(number) } else { addLagging(number) }
+        }
+    }
+
+    private func addToPassage(_ number: Number, _ store: KeyValueStore) {
+        let (watcher, ticket) = (watchers[Int(number)], markLagging(number))
+        if passage == nil { passage = Passage(survey: RevisionSurvey(watcher.next, store), index: WatcherIndex(seed: seed &+ 2)) }
+        _ = passage?.index.insert(number, key: watcher.key, end: watcher.end)
+        passage?.waiting.append((number, ticket))
+    }
+
+    /// Takes the watchers for a pass from the front of the queue. Their stream must have room, and their history must still exist.
+    private func pick(_ store: KeyValueStore, _ sink: some WatchSink) -> [Number] {
+        var picked: [Number] = []
+        while picked.count < WatchHub.passWatchersMax, let number = takeLagging() {
+            let stream = Int(watchers[Int(number)].stream)
+            if streams[stream].isBlocked { continue }
+            guard watchers[Int(number)].next < store.compactedRevision else {
+                picked.append(number)
+                continue
+            }
+            let delivery = WatchDelivery(
+                stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: 0,
+                content: .compacted(store.compactedRevision))
+            if sink.deliver(delivery) { end(number) } else { streams[stream].isBlocked = true }
+        }
+        return picked
+    }
+
+    /// A part of the history with the changes that any of these watchers wants.
+    private struct Slice {
+        struct Change {
+            var main: Int64
+            var isDelete: Bool
+            var stored: Range<Int>
+            /// Only where a watcher wants it.
+            var previous: [UInt8]?
+        }
+
+        var bytes: [UInt8] = []
+        var changes: [Change] = []
+        /// Which watcher wants which change, in the order of changes.
+        var hits: [(watcher: Number, change: Int32)] = []
+        /// The slice contains everything up to this revision.
+        var through: Int64 = 0
+        /// The revision after it is a large one.
+        var endsEarly = false
+    }
+
+    private func read(_ store: KeyValueStore, from: Int64, _ picked: [Number], budget: Int) -> Slice {
+        for number in picked {
+            let (group, place) = passIndex.insert(
+                number, key: watchers[Int(number)].key, end: watchers[Int(number)].end)
+            watchers[Int(number)].group = group
+            passPlaces[number] = place
+        }
+        var slice = Slice()
+        slice.through = store.currentRevision
+        var matched: [Number] = []
+        var left = budget
+        var main: Int64 = 0
+        var wantedMains = 0
+        var lastWanted: Int64 = 0
+        // What there was when the present revision began.
+        var (weight, before) = (0, (weight: 0, hits: 0))
+        store.scanRecords(
+            from: RevisionKey.encode(Revision(main: from)),
+            to: RevisionKey.encode(Revision(main: store.currentRevision + 1))
+        ) { key, stored in
+            guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
+            if revision.main != main {
+                // A few large pairs, up to some four megabytes, are one message as they are from etcd. To copy them is quick.
+                // Many small ones are dearer; a thousand of the smallest still fit.
+                let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
+                let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
+                if main != 0 && (isFull || store.breather.hasWaitedForDisk()) {
+                    slice.through = main
+                    return false
+                }
+                (main, before) = (revision.main, (weight, slice.hits.count))
+            } else if weight - before.weight > sliceWeight {
+                slice.hits.removeSubrange(before.hits...)
+                (slice.through, slice.endsEarly) = (main - 1, true)
+                return false
+            }
+            left -= 1
+            guard let parts = StoredKeyValue(stored) else { unreachable("stored bytes are a KeyValue") }
+            matched.removeAll(keepingCapacity: true)
+            passIndex.match(stored.extracting(parts.key), into: &matched)
+            let dropped: Options = isTombstone ? .dropsDeletes : .dropsPuts
+            var (isWanted, options): (Bool, Options) = (false, [])
+            for number in matched
+            where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
+                slice.hits.append((number, Int32(slice.changes.count)))
+                isWanted = true
+                options.formUnion(watchers[Int(number)].options)
+            }
+            weight += WatchHub.weight(stored.byteCount) + matched.count * (32 + stored.byteCount / 16)
+            if options.contains(.previousPairs) { weight += store.previousWeight(stored.extracting(parts.key), main) }
+            if isWanted {
+                let start = slice.bytes.count
+                slice.bytes.append(stored)
+                var change = Slice.Change(main: main, isDelete: isTombstone, stored: start..<slice.bytes.count)
+                if options.contains(.previousPairs) {
+                    change.previous = store.previousPair(stored.extracting(parts.key), main, create: parts.createRevision)
+                }
+                slice.changes.append(change)
+                if lastWanted != main {
+                    wantedMains += 1
+                    lastWanted = main
+                }
+            }
+            return true
+        }
+        for number in picked {
+            guard let place = passPlaces[number] else { unreachable("a picked watcher is in the pass") }
+            if let moved = passIndex.remove(group: watchers[Int(number)].group, place: place) {
+                passPlaces[moved] = place
+            }
+        }
+        passPlaces.removeAll(keepingCapacity: true)
+        // Sorted by watcher, with the changes of each in order.
+        slice.hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change }
+        return slice
+    }
+
+    private func serve(_ picked: [Number], _ slice: Slice, _ store: KeyValueStore, _ sink: some WatchSink) {
+        var last: (changes: [Int32], withPrevious: Bool, block: WatchEventBlock)?
+        for number in picked.sorted() {
+            let low = slice.hits.prefixCount { $0.watcher < number }
+            var high = low
+            while high < slice.hits.count && slice.hits[high].watcher == number { high += 1 }
+            if high > low {
+                let changes = slice.hits[low..<high].map(\.change)
+                let withPrevious = watchers[Int(number)].options.contains(.previousPairs)
+                let block: WatchEventBlock
+                if let last, last.withPrevious == withPrevious, last.changes == changes {
+                    block = last.block
+                } else {
+                    block = encode(changes, withPrevious, slice, store)
+                    last = (changes, withPrevious, block)
+                }
+                if !deliver(block, to: number, revision: store.currentRevision, sink) {
+                    // Everything before its first event is done as well.
+                    watchers[Int(number)].next = slice.changes[Int(changes[0])].main
+                    continue
+                }
+            }
+            watchers[Int(number)].next = max(watchers[Int(number)].next, slice.through + 1)
+            if watchers[Int(number)].next > store.currentRevision {
+                addSynced(number)
+            } else if slice.endsEarly && watchers[Int(number)].next == slice.through + 1 {
+                addToPassage(number, store)
+            } else {
+                addLagging(number)
+            }
+        }
+    }
+
+    private func encode(
+        _ changes: [Int32], _ withPrevious: Bool, _ slice: Slice, _ store: KeyValueStore
+    ) -> WatchEventBlock {
+        var encoder = WatchEventEncoder()
+        for i in changes {
+            store.breather.step()
+            let change = slice.changes[Int(i)]
+            let bytes = slice.bytes
+            encoder.append(
+                isDelete: change.isDelete, main: change.main, stored: bytes.rawSpan.extracting(change.stored),
+                previous: withPrevious ? change.previous : nil)
+        }
+        return encoder.block()
+    }
+}

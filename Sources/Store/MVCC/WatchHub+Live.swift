@@ -1,0 +1,123 @@
+// Tells synced watchers of the last transaction. Nearly always that is done at once, with events that are encoded once for all who
+// want the same. What is more than a slice of work becomes `News`, and the owner serves others in between:
+//
+//     very many watchers                       the first are told at once, the others by `tellMore`
+//     very many changes, large or cold pairs   `tellMore` finds out who is concerned, and tells them where their events are
+
+import Primitives
+
+extension WatchHub {
+    struct News {
+        let revision: Int64
+        var survey: RevisionSurvey?
+        var isSurveying = false
+        /// Who is still to be told, and their events; nil for their share of the survey.
+        var untold: [(watcher: Number, block: WatchEventBlock?)] = []
+    }
+
+    /// While this is true there may be no other transaction.
+    package var isTelling: Bool { news != nil }
+
+    private var toldAtOnceMax: Int { max(1, sliceWeight >> 10) }
+
+    package func notify(_ store: KeyValueStore, _ sink: some WatchSink) {
+        invariant(news == nil, "watchers have heard of one transaction before there is another")
+        guard synced.count > 0, let main = store.changes.first?.revision.main else { return }
+        guard findHits(store, main) else {
+            news = News(revision: main, survey: RevisionSurvey(main, store), isSurveying: true)
+            return
+        }
+        var blocks = LiveBlocks()
+        var (i, left) = (0, toldAtOnceMax)
+        var untold: [(watcher: Number, block: WatchEventBlock?)] = []
+        while i < hits.count {
+            let number = hits[i].watcher
+            var j = i + 1
+            while j < hits.count && hits[j].watcher == number { j += 1 }
+            let block = blocks.block(hits[i..<j], watchers[Int(number)].options.contains(.previousPairs), store)
+            if left > 0 { told(number, main, deliver(block, to: number, revision: main, sink)) } else { untold.append((number, block)) }
+            (i, left) = (j, left - 1)
+        }
+        if !untold.isEmpty { news = News(revision: main, untold: untold) }
+    }
+
+    /// Does a part of a slice of work.
+    package func tellMore(_ store: KeyValueStore, _ sink: some WatchSink) {
+        guard var news = news.take() else { return }
+        defer { if news.isSurveying || !news.untold.isEmpty { self.news = news } }
+        if news.isSurveying {
+            guard news.survey?.step(store, synced, watchers, weightMax: sliceWeight / 4) == true else { return }
+            news.isSurveying = false
+            news.untold = news.survey?.shares.keys.sorted(by: >).map { ($0, nil) } ?? []
+        }
+        for _ in 0...toldAtOnceMax / 4 {
+            guard let (number, block) = news.untold.popLast() else { return }
+            // Meanwhile it may have ended, and its number may belong to another one.
+            guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= news.revision else { continue }
+            if let block {
+                told(number, news.revision, deliver(block, to: number, revision: news.revision, sink))
+            } else if let survey = news.survey, let share = survey.shares[number] {
+                told(number, news.revision, deliver(share, survey.hold, to: number, store, sink))
+            }
+        }
+    }
+
+    private func told(_ number: Number, _ revision: Int64, _ hadRoom: Bool) {
+        // For a synced watcher, `next` matters only while it is in the future.
+        if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
+    }
+
+    /// Lists who wants which change, by watcher. False when that, or the events, would be more than a slice of work, as they are when
+    /// previous pairs have to come from the disk.
+    private func findHits(_ store: KeyValueStore, _ main: Int64) -> Bool {
+        hits.removeAll(keepingCapacity: true)
+        let isOne = store.changes.count == 1
+        var weight = store.changes.count * WatchHub.weight(0)
+        for (i, change) in store.changes.enumerated() {
+            if !isOne && weight + 16 * hits.count > sliceWeight { return false }
+            matched.removeAll(keepingCapacity: true)
+            store.withChange(change) { key, _ in synced.match(key, into: &matched) }
+            let dropped: Options = change.isDelete ? .dropsDeletes : .dropsPuts
+            var wanted: Options = []
+            for number in matched where watchers[Int(number)].next <= main && !watchers[Int(number)].options.contains(dropped) {
+                hits.append((number, Int32(i)))
+                wanted.formUnion(watchers[Int(number)].options)
+            }
+            guard !isOne, wanted.contains(.previousPairs) else { continue }
+            store.withChange(change) { key, _ in weight += store.lookAtPrevious(key, main) }
+            if store.breather.hasWaitedForDisk() { return false }
+        }
+        if !isOne { hits.sort { $0.watcher != $1.watcher ? $0.watcher < $1.watcher : $0.change < $1.change } }
+        return true
+    }
+}
+
+/// The event blocks of one transaction. Watchers that want the same events share a block.
+private struct LiveBlocks {
+    private var made: [(changes: [Int32], withPrevious: Bool, block: WatchEventBlock)] = []
+    private static let keptMax = 8
+
+    mutating func block(
+        _ hits: ArraySlice<(watcher: WatchHub.Number, change: Int32)>, _ withPrevious: Bool, _ store: KeyValueStore
+    ) -> WatchEventBlock {
+        for known in made
+        where known.withPrevious == withPrevious && known.changes.count == hits.count
+            && zip(known.changes, hits).allSatisfy({ $0 == $1.change })
+        {
+            return known.block
+        }
+        var encoder = WatchEventEncoder()
+        for hit in hits {
+            store.breather.step()
+            let change = store.changes[Int(hit.change)]
+            store.withChange(change) { key, stored in
+                encoder.append(
+                    isDelete: change.isDelete, main: change.revision.main, stored: stored,
+                    previous: withPrevious ? store.previousPair(key, change.revision.main, create: change.createRevision) : nil)
+            }
+        }
+        let block = encoder.block()
+        if made.count < LiveBlocks.keptMax { made.append((hits.map(\.change), withPrevious, block)) }
+        return block
+    }
+}

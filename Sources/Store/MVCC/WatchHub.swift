@@ -1,0 +1,427 @@
+// Keeps track of all watchers: which changes each wants, and up to which revision it has been told.
+//
+//               create (start <= current)            caught up
+//     (new) ----------------------------> lagging -------------> synced
+//       |          create (start 0 or later)            sink full  |  ^
+//       +--------------------------------------------------------> |  |
+//                     resume                                       v  |
+//     lagging <---------------------- parked <---------------------+  | (nothing missed)
+//
+// - synced: has everything up to the current revision; gets a change when it is made (`notify`), found by key.
+// - lagging: reads its way up from the store, in slices (`catchUp`), many watchers in one pass.
+// - parked: its stream has no room; waits for `resume`, then lags.
+//
+// Promises to each watcher: every change in its range from its start on, once, in revision order; all events of a revision
+// in one delivery; or one cancel, when compaction took what it needs. `next` is the revision up to which (exclusive)
+// everything was delivered; it moves only when the sink took a delivery. That is why nothing is lost, repeated or
+// reordered, however often a stream is full.
+//
+// The owner calls `notify` after each transaction, `tellMore` while `isTelling`, and `catchUp` while it says there is more. No clocks here:
+// the owner calls `progressTick` when a stream's interval has passed.
+
+import Primitives
+import Protobuf
+
+package enum WatchError: Error, Equatable, Sendable {
+    case duplicateID
+    case emptyRange
+    /// The start revision is negative.
+    case negativeStart
+}
+
+package struct WatcherRequest: Sendable {
+    /// An empty key means the smallest one.
+    package var key: [UInt8] = []
+    /// The end of the range, as in a range request.
+    package var end: [UInt8] = []
+    /// 0 to begin with the next change.
+    package var startRevision: Int64 = 0
+    /// 0 to let the hub choose an id.
+    package var watchID: Int64 = 0
+    package var previousPairs = false
+    package var fragments = false
+    package var progress = false
+    package var dropsPuts = false
+    package var dropsDeletes = false
+
+    package init() {}
+
+    package init(_ create: WatchCreateRequest) {
+        key = create.key
+        end = create.rangeEnd
+        startRevision = create.startRevision
+        watchID = create.watchId
+        previousPairs = create.prevKv
+        fragments = create.fragment
+        progress = create.progressNotify
+        dropsPuts = create.filters.contains(.noput)
+        dropsDeletes = create.filters.contains(.nodelete)
+    }
+}
+
+package final class WatchHub {
+    /// The number of a stream of watchers, which `open` returns.
+    package typealias StreamNumber = Int32
+    typealias Number = WatcherIndex.Number
+
+    enum State: UInt8 { case free, synced, lagging, parked }
+
+    struct Options: OptionSet {
+        let rawValue: UInt8
+        static let previousPairs = Options(rawValue: 1)
+        static let fragments = Options(rawValue: 2)
+        static let progress = Options(rawValue: 4)
+        static let dropsPuts = Options(rawValue: 8)
+        static let dropsDeletes = Options(rawValue: 16)
+        /// The watcher has received events since the last progress tick.
+        static let hadEvents = Options(rawValue: 32)
+    }
+
+    struct Watcher {
+        var state = State.free
+        var options: Options = []
+        var stream: StreamNumber = -1
+        var id: Int64 = 0
+        /// The start revision of the request; 0 when it had none.
+        var start: Int64 = 0
+        /// Everything before this revision was delivered. For a synced watcher, later changes are delivered as they happen.
+        var next: Int64 = 0
+        /// For a synced watcher, its group and its place in the index. For a lagging one, the place is its ticket.
+        var group: Int32 = -1
+        var place: Int32 = -1
+        var key: [UInt8] = []
+        var end: [UInt8] = []
+    }
+
+    struct Stream {
+        var tag: UInt64 = 0
+        var isOpen = false
+        var isBlocked = false
+        var nextID: Int64 = 0
+        var unsynced = 0
+        var watchers: [Int64: Number] = [:]
+    }
+
+    /// If a watcher allows it, longer messages are split.
+    package var messageBytesMax = 1_572_864 + 524_288
+    /// How many bytes the header and ids add to the events of a message.
+    package var envelopeBytes = 40
+    /// About a millisecond of work (see `weight`). The events of a heavier revision are not encoded here, but left in the store.
+    package var sliceWeight = 1 << 20
+
+    /// What it costs to look at a stored change. Finding it costs as much as copying some hundred bytes.
+    static func weight(_ storedBytes: Int) -> Int { 256 + storedBytes / 2 }
+
+    var watchers: [Watcher] = []
+    private var freeWatchers: [Number] = []
+    var streams: [Stream] = []
+    private var freeStreams: [StreamNumber] = []
+
+    var synced: WatcherIndex
+    /// Lagging watchers in the order of their turns. An entry with an outdated ticket is ignored.
+    private var turns = PagedList<(watcher: Number, ticket: Int32)>()
+    private var lastTicket: Int32 = 0
+    private(set) var laggingCount = 0
+    /// The watchers of the current pass by key, and their places there. Empty between passes.
+    var passIndex: WatcherIndex
+    var passPlaces: [Number: Int32] = [:]
+
+    /// The large revision that some lagging watchers have come to.
+    var passage: Passage?
+    /// What synced watchers have not heard of the last transaction yet.
+    var news: News?
+    let seed: UInt64
+
+    // Reused memory.
+    var matched: [Number] = []
+    var hits: [(watcher: Number, change: Int32)] = []
+
+    /// `seed` keeps clients from choosing keys that collide.
+    package init(seed: UInt64) {
+        self.seed = seed
+        synced = WatcherIndex(seed: seed)
+        passIndex = WatcherIndex(seed: seed &+ 1)
+    }
+
+    /// The number of events delivered to watchers since the start, for metrics.
+    package private(set) var eventsDelivered: UInt64 = 0
+
+    package var watcherCount: Int { watchers.count - freeWatchers.count }
+    /// The number of watchers that have not received everything yet.
+    package var slowWatcherCount: Int { watcherCount - synced.count }
+    package var streamCount: Int { streams.count - freeStreams.count }
+    package var hasLagging: Bool { laggingCount > 0 || passage != nil }
+
+    // MARK: Streams
+
+    /// Opens a stream. `tag`: the name that deliveries use for it.
+    package func open(tag: UInt64) -> StreamNumber {
+        let number = freeStreams.popLast() ?? StreamNumber(streams.count)
+        if Int(number) == streams.count { streams.append(Stream()) }
+        streams[Int(number)] = Stream(tag: tag, isOpen: true)
+        return number
+    }
+
+    /// Ends a stream with its watchers, without sending anything.
+    package func close(_ stream: StreamNumber) {
+        check(stream)
+        for watcher in streams[Int(stream)].watchers.values { drop(watcher) }
+        streams[Int(stream)] = Stream()
+        freeStreams.append(stream)
+    }
+
+    /// Called when the stream has room again.
+    package func resume(_ stream: StreamNumber) {
+        check(stream)
+        streams[Int(stream)].isBlocked = false
+        // Sorted by id instead of the dictionary's order, so that test runs are repeatable.
+        for (_, number) in streams[Int(stream)].watchers.sorted(by: { $0.key < $1.key })
+        where watchers[Int(number)].state == .parked {
+            addLagging(number)
+        }
+    }
+
+    package func isBlocked(_ stream: StreamNumber) -> Bool { streams[Int(stream)].isBlocked }
+    package func watcherCount(_ stream: StreamNumber) -> Int { streams[Int(stream)].watchers.count }
+
+    /// The ranges that a stream watches, sorted by id.
+    package func ranges(_ stream: StreamNumber) -> [(id: Int64, key: [UInt8], end: [UInt8])] {
+        streams[Int(stream)].watchers.sorted { $0.key < $1.key }.map { id, number in
+            (id, watchers[Int(number)].key, watchers[Int(number)].end)
+        }
+    }
+
+    // MARK: Watchers
+
+    /// Registers a watcher and returns its id. The caller must answer "created" before the hub continues.
+    package func create(_ request: WatcherRequest, on stream: StreamNumber, _ store: KeyValueStore) throws(WatchError)
+        -> Int64
+    {
+        check(stream)
+        let key = request.key.isEmpty ? [0] : request.key
+        if !request.end.isEmpty && request.end != [0] && request.end.compare(key) <= 0 { throw .emptyRange }
+        if request.startRevision < 0 { throw .negativeStart }
+        let id = try chooseID(request.watchID, stream)
+
+        var options: Options = []
+        if request.previousPairs { options.insert(.previousPairs) }
+        if request.fragments { options.insert(.fragments) }
+        if request.progress { options.insert(.progress) }
+        if request.dropsPuts { options.insert(.dropsPuts) }
+        if request.dropsDeletes { options.insert(.dropsDeletes) }
+        let next = request.startRevision == 0 ? store.currentRevision + 1 : request.startRevision
+        let watcher = Watcher(
+            state: .parked, options: options, stream: stream, id: id, start: request.startRevision, next: next, key: key, end: request.end)
+
+        let number = freeWatchers.popLast() ?? Number(watchers.count)
+        if Int(number) == watchers.count { watchers.append(watcher) } else { watchers[Int(number)] = watcher }
+        streams[Int(stream)].watchers[id] = number
+        streams[Int(stream)].unsynced += 1
+        if next > store.currentRevision {
+            addSynced(number)
+        } else if !streams[Int(stream)].isBlocked {
+            addLagging(number)
+        }
+        return id
+    }
+
+    /// Ends a watcher. False when the stream has no watcher with this id.
+    package func cancel(_ id: Int64, on stream: StreamNumber) -> Bool {
+        check(stream)
+        guard let number = streams[Int(stream)].watchers[id] else { return false }
+        end(number)
+        return true
+    }
+
+    private func chooseID(_ wanted: Int64, _ stream: StreamNumber) throws(WatchError) -> Int64 {
+        if wanted != 0 {
+            if streams[Int(stream)].watchers[wanted] != nil { throw .duplicateID }
+            return wanted
+        }
+        while streams[Int(stream)].watchers[streams[Int(stream)].nextID] != nil { streams[Int(stream)].nextID += 1 }
+        defer { streams[Int(stream)].nextID += 1 }
+        return streams[Int(stream)].nextID
+    }
+
+    /// Called when a snapshot from another member has replaced the store. Synced watchers have not seen the changes between
+    /// `known`, which is the last revision delivered to everybody, and the revision of the new store.
+    package func storeReplaced(known: Int64, by store: KeyValueStore) {
+        for number in watchers.indices where watchers[number].state == .synced {
+            let next = max(watchers[number].next, known + 1)
+            if next > store.currentRevision { continue }
+            unsync(Number(number), next: next)
+            if !streams[Int(watchers[number].stream)].isBlocked { addLagging(Number(number)) }
+        }
+    }
+
+    // MARK: Progress
+
+    /// Answers a progress request, but only if all watchers of the stream are up to date.
+    package func progressRequest(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
+        check(stream)
+        let state = streams[Int(stream)]
+        if state.watchers.isEmpty || state.unsynced > 0 || state.isBlocked || isTelling { return }
+        let current = store.currentRevision
+        guard state.watchers.values.allSatisfy({ mayReportProgress(current, to: $0) }) else { return }
+        send(WatchDelivery(stream: state.tag, watchID: -1, revision: current, content: .progress), stream, sink)
+    }
+
+    /// Called when the stream's interval has passed. Reports the progress to watchers that asked for it and have received no events
+    /// since.
+    package func progressTick(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
+        check(stream)
+        if isTelling { return }
+        for (id, number) in streams[Int(stream)].watchers.sorted(by: { $0.key < $1.key }) {
+            let options = watchers[Int(number)].options
+            guard options.contains(.progress) else { continue }
+            watchers[Int(number)].options.remove(.hadEvents)
+            if options.contains(.hadEvents) || !mayReportProgress(store.currentRevision, to: number) { continue }
+            send(
+                WatchDelivery(
+                    stream: streams[Int(stream)].tag, watchID: id, revision: store.currentRevision, content: .progress),
+                stream, sink)
+        }
+    }
+
+    /// Clients resume from the revision of a progress notification. It must not be below the start revision, which may come from a
+    /// member that is ahead of this one (etcd issue 20221).
+    private func mayReportProgress(_ revision: Int64, to number: Number) -> Bool {
+        watchers[Int(number)].state == .synced && watchers[Int(number)].start <= revision
+    }
+
+    /// Sends something that may get lost, because progress is reported again anyway.
+    private func send(_ delivery: WatchDelivery, _ stream: StreamNumber, _ sink: some WatchSink) {
+        if streams[Int(stream)].isBlocked { return }
+        if !sink.deliver(delivery) { streams[Int(stream)].isBlocked = true }
+    }
+
+    // MARK: States
+
+    /// False when the stream has no room.
+    func deliver(_ block: WatchEventBlock, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
+        let isSplit = watchers[Int(number)].options.contains(.fragments)
+        let cuts = isSplit ? block.cuts(messageMax: messageBytesMax, envelope: envelopeBytes) : []
+        return deliver(.events(block, cuts: cuts), count: block.count, to: number, revision: revision, sink)
+    }
+
+    /// The same for events that stay in the store.
+    func deliver(
+        _ share: RevisionSurvey.Share, _ hold: RevisionHold, to number: Number, _ store: KeyValueStore, _ sink: some WatchSink
+    ) -> Bool {
+        let watcher = watchers[Int(number)]
+        let bytesMax = watcher.options.contains(.fragments) ? messageBytesMax - envelopeBytes : .max
+        let events = StoredEvents(watcher, share.changes, hold, messageBytesMax: bytesMax, store)
+        return deliver(.stored(events), count: share.count, to: number, revision: store.currentRevision, sink)
+    }
+
+    @inline(__always)
+    private func deliver(_ content: WatchDelivery.Content, count: Int, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
+        eventsDelivered += UInt64(count)
+        let stream = Int(watchers[Int(number)].stream)
+        if streams[stream].isBlocked { return false }
+        let delivery = WatchDelivery(stream: streams[stream].tag, watchID: watchers[Int(number)].id, revision: revision, content: content)
+        if !sink.deliver(delivery) {
+            streams[stream].isBlocked = true
+            return false
+        }
+        watchers[Int(number)].options.insert(.hadEvents)
+        return true
+    }
+
+    func addSynced(_ number: Number) {
+        let (group, place) = synced.insert(number, key: watchers[Int(number)].key, end: watchers[Int(number)].end)
+        watchers[Int(number)].state = .synced
+        watchers[Int(number)].group = group
+        watchers[Int(number)].place = place
+        streams[Int(watchers[Int(number)].stream)].unsynced -= 1
+    }
+
+    func unsync(_ number: Number, next: Int64) {
+        removeSynced(number)
+        watchers[Int(number)].state = .parked
+        watchers[Int(number)].next = next
+        streams[Int(watchers[Int(number)].stream)].unsynced += 1
+    }
+
+    private func removeSynced(_ number: Number) {
+        let place = watchers[Int(number)].place
+        if let moved = synced.remove(group: watchers[Int(number)].group, place: place) {
+            watchers[Int(moved)].place = place
+        }
+    }
+
+    /// Adds a watcher at the end of the queue.
+    func addLagging(_ number: Number) { turns.append((number, markLagging(number))) }
+
+    /// Returns the ticket, which is valid until the watcher ends or is taken.
+    func markLagging(_ number: Number) -> Int32 {
+        lastTicket &+= 1
+        watchers[Int(number)].state = .lagging
+        watchers[Int(number)].place = lastTicket
+        laggingCount += 1
+        return lastTicket
+    }
+
+    func removeLagging(_ number: Number) {
+        watchers[Int(number)].state = .parked
+        watchers[Int(number)].place = -1
+        laggingCount -= 1
+    }
+
+    /// Removes the next lagging watcher from the queue. It stays parked until it is added again.
+    func takeLagging() -> Number? {
+        while let turn = turns.first {
+            turns.removeFirst()
+            let watcher = watchers[Int(turn.watcher)]
+            guard watcher.state == .lagging, watcher.place == turn.ticket else { continue }
+            removeLagging(turn.watcher)
+            return turn.watcher
+        }
+        return nil
+    }
+
+    /// Ends a watcher and removes it from its stream.
+    func end(_ number: Number) {
+        streams[Int(watchers[Int(number)].stream)].watchers[watchers[Int(number)].id] = nil
+        if watchers[Int(number)].state != .synced { streams[Int(watchers[Int(number)].stream)].unsynced -= 1 }
+        drop(number)
+    }
+
+    private func drop(_ number: Number) {
+        switch watchers[Int(number)].state {
+        case .synced: removeSynced(number)
+        case .lagging: removeLagging(number)
+        case .parked, .free: break
+        }
+        watchers[Int(number)] = Watcher()
+        freeWatchers.append(number)
+    }
+
+    private func check(_ stream: StreamNumber) {
+        invariant(
+            stream >= 0 && Int(stream) < streams.count && streams[Int(stream)].isOpen, "watch stream \(stream) is open")
+    }
+}
+
+extension KeyValueStore {
+    /// The pair that a change at `main` has replaced. Empty for a creation, and when the pair was compacted.
+    func previousPair(_ key: RawSpan, _ main: Int64, create: Int64) -> [UInt8]? {
+        if create == main || main - 1 < compactedRevision { return nil }
+        return keyValue(key, at: main - 1)
+    }
+}
+
+extension KeyValueStore {
+    /// What it costs to read the pair that a change at `main` has replaced.
+    func previousWeight(_ key: RawSpan, _ main: Int64) -> Int {
+        index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
+    }
+
+    /// The same by a look at the pair itself, which shows the breather whether it is in memory.
+    func lookAtPrevious(_ key: RawSpan, _ main: Int64) -> Int {
+        guard let version = index.version(of: key, at: main - 1) else { return 0 }
+        var bytes = 0
+        withStored(version.revision) { bytes = $0.byteCount }
+        return 256 + WatchHub.weight(FieldWriter.bytesCount(bytes))
+    }
+}

@@ -1,0 +1,54 @@
+// Changes of the configuration. They take effect when they are applied.
+
+import Primitives
+
+extension RaftNode {
+    /// Applies the change in the committed entry at `index`. All earlier entries must have been applied. Returns the new
+    /// configuration.
+    @discardableResult
+    package mutating func applyConfChange(_ change: ConfChange, at index: LogIndex) -> ConfState {
+        invariant(index > log.applied, "a configuration change at \(index) applied twice, applied \(log.applied)")
+        applied(to: index)
+        let next = confState.applying(change)
+        guard next != confState else { return next }
+        let hadVote = confState.isVoter(id)
+        confState = next
+        updatePeers()
+        if role == .leader {
+            leadOn()
+        } else if hadVote && !confState.isVoter(id) && role != .follower {
+            becomeFollower(term: term, leader: .none)  // A campaign of one who may not vote any more is void.
+        }
+        proposeLeavingJoint()
+        return next
+    }
+
+    /// Updates the list of peers. The progress of remaining members is kept.
+    private mutating func updatePeers() {
+        let old = peers
+        peers = confState.members.map { member in
+            if let known = old.first(where: { $0.id == member }) { return known }
+            var new = makeProgress(member)
+            // A new member counts as active at first, so that the leader does not lose its quorum.
+            new.isRecentlyActive = true
+            new.owesProbe = true
+            return new
+        }
+    }
+
+    /// With a smaller quorum, more entries and reads may be confirmed at once. A removed leader leads until it is stopped.
+    private mutating func leadOn() {
+        appendsDue = true
+        if slot(of: leaderTransferee) == nil || !confState.isVoter(leaderTransferee) { leaderTransferee = .none }
+        if leaderTransferee == .none { releaseHeld() }
+        advanceCommit()
+        answerConfirmedReads()
+    }
+
+    /// If the leader entered a joint configuration automatically, it also leaves it automatically.
+    mutating func proposeLeavingJoint() {
+        guard role == .leader, confState.isJoint, confState.autoLeave, pendingConfIndex <= log.applied else { return }
+        pendingConfIndex = log.lastIndex + 1
+        appendOwn(kind: .confChangeV2, data: nil)
+    }
+}

@@ -1,0 +1,100 @@
+// Linearizable reads that write nothing to the log (ReadIndex).
+
+import Primitives
+
+package enum ReadOutcome: Equatable, Sendable {
+    /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a while, ask again with a
+    /// new token.
+    case asked
+    /// There is nobody to ask.
+    case noLeader
+    /// Too many reads are waiting.
+    case busy
+}
+
+extension RaftNode {
+    /// Asks up to which index the state machine must be applied for the reads under `token`. The token must be unique across all
+    /// members and for ever, retries included: older etcd leaders use it as heartbeat context. Its reads must have begun already.
+    @discardableResult
+    package mutating func readIndex(_ token: Bytes) -> ReadOutcome {
+        switch role {
+        case .leader:
+            return leaderRead(token, requester: .none)
+        case .follower where leader != .none:
+            send(Message(.readIndex, to: leader, from: id, entries: [Entry(data: token)]))
+            return .asked
+        default:
+            return .noLeader
+        }
+    }
+
+    mutating func receiveReadRequest(_ message: Message) {
+        guard message.entries.count == 1, let token = message.entries[0].data, message.term <= term else { return }
+        if role == .leader {
+            _ = leaderRead(token, requester: message.from == id ? .none : message.from)
+        } else if role == .follower && leader != .none && leader != message.from {
+            var forwarded = message
+            forwarded.to = leader
+            send(forwarded)
+        }
+    }
+
+    private mutating func leaderRead(_ token: Bytes, requester: MemberID) -> ReadOutcome {
+        let isCurrent = log.term(at: log.committed) == term || settings.sabotage.contains(.readsBeforeFirstCommit)
+        if (isOnlyVoter && isCurrent) || (settings.sabotage.contains(.readsUnconfirmed) && isCurrent) {
+            answerRead(token, requester, index: log.committed)
+            return .asked
+        }
+        guard reads.count < settings.readsMax else { return .busy }
+        if isCurrent {
+            startRead(token, requester)
+            broadcastHeartbeat()
+        } else {
+            reads.early.append((token, requester))
+        }
+        return .asked
+    }
+
+    private mutating func startRead(_ token: Bytes, _ requester: MemberID) {
+        reads.add(token: token, requester: requester, index: log.committed)
+    }
+
+    /// Called when the first entry of the term is committed. From now on the commit index is known to be current.
+    mutating func startEarlyReads() {
+        guard !reads.early.isEmpty else { return }
+        let early = reads.early
+        reads.early = []
+        for read in early {
+            if isOnlyVoter { answerRead(read.token, read.requester, index: log.committed) } else { startRead(read.token, read.requester) }
+        }
+        if !isOnlyVoter { broadcastHeartbeat() }
+    }
+
+    mutating func receiveEcho(_ context: Bytes, from member: MemberID) {
+        let usesTokens = settings.sabotage.contains(.confirmsReadsByToken)
+        guard let round = usesTokens ? reads.waiting.last(where: { $0.token == context })?.round : reads.round(in: context) else { return }
+        reads.recordEcho(of: round, by: member)
+        answerConfirmedReads()
+    }
+
+    /// Also called when the quorum has changed.
+    mutating func answerConfirmedReads() {
+        guard !reads.waiting.isEmpty else { return }
+        for read in reads.takeConfirmed(confState, leader: id) { answerRead(read.token, read.requester, index: read.index) }
+    }
+
+    private mutating func answerRead(_ token: Bytes, _ requester: MemberID, index: LogIndex) {
+        if requester == .none {
+            readStates.append(ReadState(index: index, token: token))
+        } else {
+            send(
+                Message(
+                    .readIndexResponse, to: requester, from: id, term: term, index: index, entries: [Entry(data: token)]))
+        }
+    }
+
+    mutating func receiveReadResponse(_ message: Message) {
+        guard message.entries.count == 1, let token = message.entries[0].data else { return }
+        readStates.append(ReadState(index: message.index, token: token))
+    }
+}

@@ -1,0 +1,64 @@
+// Holds reads until the leader is sure that it still leads. Each read remembers the commit index at its arrival and starts a new
+// confirmation round. Heartbeats carry the newest round. Once a majority has echoed a round, no later leader can have committed
+// anything that the reads up to that round should have seen.
+//
+// The leader numbers the rounds itself. If it used the requester's token, a delayed echo would confirm a retried request, and with it
+// all reads that arrived in between (etcd issue 20418).
+
+import Primitives
+
+struct ReadQueue {
+    struct Read {
+        var token: Bytes
+        /// The member that asked; none when it was this one.
+        var requester: MemberID
+        var index: LogIndex
+        var round: UInt64
+    }
+
+    /// The reads in the order of their arrival.
+    private(set) var waiting: [Read] = []
+    /// Reads that arrived before an entry of this term was committed. Until then the commit index may be outdated.
+    var early: [(token: Bytes, requester: MemberID)] = []
+    /// Counts from 0 in each term. Responses of other terms never get here.
+    private var round: UInt64 = 0
+    /// The highest round that each member has echoed.
+    private var echoed: [(member: MemberID, round: UInt64)] = []
+
+    var count: Int { waiting.count + early.count }
+
+    /// Empty when no read is waiting.
+    var heartbeatContext: Bytes { waiting.isEmpty ? [] : Bytes(bigEndian: round) }
+
+    /// Nil unless this leader has sent the context.
+    func round(in context: Bytes) -> UInt64? {
+        guard context.count == 8 else { return nil }
+        let number = context.reduce(UInt64(0)) { $0 << 8 | UInt64($1) }
+        return number <= round ? number : nil
+    }
+
+    mutating func add(token: Bytes, requester: MemberID, index: LogIndex) {
+        round += 1
+        waiting.append(Read(token: token, requester: requester, index: index, round: round))
+    }
+
+    mutating func recordEcho(of round: UInt64, by member: MemberID) {
+        guard let position = echoed.firstIndex(where: { $0.member == member }) else { return echoed.append((member, round)) }
+        echoed[position].round = max(echoed[position].round, round)
+    }
+
+    /// Removes and returns the reads whose round a majority has echoed. The leader itself counts for every round.
+    mutating func takeConfirmed(_ conf: ConfState, leader: MemberID) -> [Read] {
+        let confirmed = conf.quorumIndex { member in member == leader ? round : echoed.first { $0.member == member }?.round ?? 0 }
+        let done = Array(waiting.prefix { $0.round <= confirmed })
+        waiting.removeFirst(done.count)
+        return done
+    }
+}
+
+extension Bytes {
+    /// The eight bytes of a read token or a heartbeat context.
+    package init(bigEndian number: UInt64) {
+        self = (0..<8).map { UInt8(truncatingIfNeeded: number >> UInt64(56 - 8 * $0)) }
+    }
+}

@@ -1,0 +1,64 @@
+// The settings of raft. The defaults are etcd's. All members of a cluster must use the same tick counts.
+
+import Primitives
+
+package struct Settings: Sendable {
+    package var id: MemberID
+    /// A follower campaigns when it hears nothing for this long, plus a random time of up to the same length.
+    package var electionTicks = 10
+    package var heartbeatTicks = 1
+    package var preVote = true
+    /// The most bytes of entries in an append, and in one list of committed entries. A single larger entry is allowed.
+    package var appendBytesMax = 1 << 20
+    package var applyBytesMax = 1 << 20
+    /// How many appends, and how many bytes, may be on their way to a member.
+    package var inflightMessagesMax = 512
+    package var inflightBytesMax = 64 << 20
+    /// How many bytes of uncommitted proposals a leader accepts.
+    package var uncommittedBytesMax = Int.max
+    /// How many reads a leader keeps for all members together. Members have to repeat any further ones.
+    package var readsMax = 4096
+    /// Whether committed entries may be applied before they are on this member's own disk. The driver must then not store anything
+    /// durably beyond `stableIndex`.
+    package var appliesBeforeStable = false
+    /// Deliberate errors. Only the simulator sets them, to prove that it would notice them.
+    package var sabotage: Sabotage = []
+
+    package init(id: MemberID) { self.id = id }
+}
+
+/// Rules of raft that can be broken on purpose, to prove that the simulator notices. Only the simulator sets them.
+package struct Sabotage: OptionSet, Sendable {
+    package var rawValue: UInt32
+
+    package init(rawValue: UInt32) { self.rawValue = rawValue }
+
+    /// A leader counts entries of older terms (figure 8 of the paper).
+    package static let commitsOlderTerms = Sabotage(rawValue: 1 << 0)
+    /// A voter grants more than one vote in a term.
+    package static let votesTwice = Sabotage(rawValue: 1 << 1)
+    /// A voter ignores whether the candidate's log is up to date.
+    package static let votesForStaleLogs = Sabotage(rawValue: 1 << 2)
+    /// A leader answers reads without asking whether it still leads.
+    package static let readsUnconfirmed = Sabotage(rawValue: 1 << 3)
+    /// A leader answers reads before an entry of its own term is committed.
+    package static let readsBeforeFirstCommit = Sabotage(rawValue: 1 << 4)
+    /// Acknowledgements and votes leave before they are durable.
+    package static let answersBeforeSync = Sabotage(rawValue: 1 << 5)
+    /// A leader counts its own entries before they are durable.
+    package static let countsUnsynced = Sabotage(rawValue: 1 << 6)
+    /// Learners count for the quorum.
+    package static let learnersCount = Sabotage(rawValue: 1 << 7)
+    /// Several configuration changes may be under way.
+    package static let changesOverlap = Sabotage(rawValue: 1 << 8)
+    /// A follower accepts an append without comparing the entry before it.
+    package static let appendsUnmatched = Sabotage(rawValue: 1 << 9)
+    /// Heartbeats contain the leader's commit index, even if the member lacks the entries.
+    package static let heartbeatsOvercommit = Sabotage(rawValue: 1 << 10)
+    /// A member whose disk was restored from an old copy continues as if it remembered everything.
+    package static let trustsOldCopies = Sabotage(rawValue: 1 << 11)
+    /// A leader uses the token of a read as heartbeat context, as etcd does up to 3.6. That is safe only while no token is repeated.
+    package static let confirmsReadsByToken = Sabotage(rawValue: 1 << 12)
+    /// A member retries a read with the same token.
+    package static let repeatsReadTokens = Sabotage(rawValue: 1 << 13)
+}

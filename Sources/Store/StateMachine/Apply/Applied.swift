@@ -1,0 +1,101 @@
+// What the member learns from applying an entry, besides the changed state.
+
+import Compatibility
+import GRPC
+import Primitives
+
+package struct Applied: Equatable {
+    package enum Outcome: Equatable, Sendable {
+        /// Nobody waits for this entry here, or there is nothing to report.
+        case silent
+        /// The encoded response was appended to the output.
+        case answered
+        case failed(GRPCStatus)
+    }
+
+    /// Something that must happen outside the state.
+    package enum Effect: Equatable, Sendable {
+        case none
+        /// The first entry of a term was applied. The new leader now takes over the leases, and reads that have waited for this can
+        /// continue.
+        case termBegan
+        /// A compaction was accepted, so `KeyValueStore.compactionStep` may begin to delete data.
+        case compactionScheduled
+        /// The set of active alarms changed.
+        case alarmsChanged
+        /// Permissions may have changed, so long-running requests must be checked again.
+        case permissionsChanged
+        /// A lease has ended, so keep-alive calls that wait for that can be answered.
+        case leaseRevoked(LeaseID)
+        case clusterVersionChanged(ClusterVersion, from: ClusterVersion?)
+        /// The member must stop, because it would become different from the others.
+        case halt(HaltReason)
+    }
+
+    /// The proposer's id for the request; 0 when there is none.
+    package var requestID: UInt64
+    package var outcome: Outcome
+    package var effect: Effect
+    /// Keys have changed. `KeyValueStore.changes` contains the changes until the next entry, for watchers.
+    package var hasChanges: Bool
+
+    package init(
+        requestID: UInt64 = 0, outcome: Outcome = .silent, effect: Effect = .none, hasChanges: Bool = false
+    ) {
+        self.requestID = requestID
+        self.outcome = outcome
+        self.effect = effect
+        self.hasChanges = hasChanges
+    }
+
+    package var hasFailed: Bool { if case .failed = outcome { true } else { false } }
+}
+
+/// A committed entry that this member cannot apply. This is a fact about the cluster, not a bug in the program. The member changes
+/// nothing, and stops with the reason.
+package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
+    case undecodableEntry(index: LogIndex)
+    case unknownRequest(index: LogIndex)
+    case badMembershipChange(index: LogIndex)
+    case clusterVersionAboveOwn(cluster: ClusterVersion, own: ClusterVersion)
+    case termBehindStore(index: LogIndex, term: Term, storeTerm: Term)
+
+    /// The same entry will come again at the next start.
+    private static let remedy =
+        "Start the member with a newer release that can, or remove it from the cluster and add it again with an empty data directory."
+
+    package var description: String {
+        switch self {
+        case .undecodableEntry(let index):
+            "this release cannot read committed entry \(index), and nothing after it is applied. " + HaltReason.remedy
+        case .unknownRequest(let index):
+            "committed entry \(index) holds a request that no release of etcd up to \(Level.newest) has, and nothing after it is applied. "
+                + HaltReason.remedy
+        case .badMembershipChange(let index):
+            "committed entry \(index) is a change of members that does not name a member, and nothing after it is applied. "
+                + HaltReason.remedy
+        case .clusterVersionAboveOwn(let cluster, let own):
+            "invalid downgrade; server version is lower than determined cluster version: the cluster is at \(cluster.short), this "
+                + "member at \(own.short). Start it with --api-level=\(cluster.short) or higher, with a newer release if it has no such "
+                + "level, or lower the cluster first, with `downgrade enable`."
+        case .termBehindStore(let index, let term, let storeTerm):
+            "committed entry \(index) has term \(term), but the store claims term \(storeTerm): the store is damaged or belongs to "
+                + "another log. Replace the member from a healthy one, or restore a backup."
+        }
+    }
+}
+
+/// The outcome of a membership entry. Raft must be told in any case, even about a refused change, with `node` and `kind` as given
+/// here; otherwise it accepts no further change.
+package struct AppliedMembershipChange {
+    package var requestID: UInt64
+    /// The kind on the wire: 0 adds a voter, 1 removes, 2 updates, 3 adds a learner.
+    package var kind: Int32
+    /// `none` when the change was refused, and then raft changes nothing.
+    package var node: MemberID
+    package var change: Membership.Change?
+    package var failure: GRPCStatus?
+    package var halt: HaltReason?
+    /// This member was removed and will stop soon.
+    package var removesSelf: Bool
+}

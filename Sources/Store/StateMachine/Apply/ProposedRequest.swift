@@ -1,0 +1,126 @@
+// Requests that are safe to propose. Every member has to apply every entry of the log, so an entry that a member cannot read stops
+// that member, and soon all of them. Bytes are therefore never proposed as a client sent them, but only as
+//
+//     a message     that was decoded, and is encoded anew for the log: whatever it held beside its fields is gone;
+//     a view        whose checks have read every byte: the way of puts and transactions, which copies them once.
+//
+// Proposals forwarded by other members must pass `StateMachine.canApply` at the leader.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+/// A message that appears in the log as a request of its own kind.
+package protocol LoggedMessage: WireMessage {
+    static var requestKind: UInt32 { get }
+}
+
+extension CompactionRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.compaction } }
+extension LeaseGrantRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseGrant } }
+extension LeaseRevokeRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseRevoke } }
+extension LeaseCheckpointRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.leaseCheckpoint } }
+extension AlarmRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.alarm } }
+extension AuthEnableRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authEnable } }
+extension AuthDisableRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authDisable } }
+extension AuthStatusRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authStatus } }
+extension InternalAuthenticateRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.authenticate } }
+extension AuthUserAddRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userAdd } }
+extension AuthUserDeleteRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userDelete } }
+extension AuthUserGetRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userGet } }
+extension AuthUserChangePasswordRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.userChangePassword }
+}
+extension AuthUserGrantRoleRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userGrantRole } }
+extension AuthUserRevokeRoleRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userRevokeRole } }
+extension AuthUserListRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.userList } }
+extension AuthRoleListRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleList } }
+extension AuthRoleAddRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleAdd } }
+extension AuthRoleDeleteRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleDelete } }
+extension AuthRoleGetRequest: LoggedMessage { package static var requestKind: UInt32 { RequestKind.roleGet } }
+extension AuthRoleGrantPermissionRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.roleGrantPermission }
+}
+extension AuthRoleRevokePermissionRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.roleRevokePermission }
+}
+extension MembershipPB.ClusterVersionSetRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.clusterVersionSet }
+}
+extension MembershipPB.ClusterMemberAttrSetRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.memberAttributesSet }
+}
+extension MembershipPB.DowngradeInfoSetRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.downgradeInfoSet }
+}
+extension DowngradeVersionTestRequest: LoggedMessage {
+    package static var requestKind: UInt32 { RequestKind.downgradeVersionTest }
+}
+
+/// The bytes of a request that has been checked. Only the checks below can create one.
+package struct CheckedRequest: ~Escapable {
+    package let kind: UInt32
+    private let message: RawSpan
+    /// Whether the request contains only known fields, so that the log can store it unchanged.
+    private let isExact: Bool
+
+    @_lifetime(copy message)
+    fileprivate init(_ kind: UInt32, _ message: RawSpan, isExact: Bool) {
+        self.kind = kind
+        self.message = message
+        self.isExact = isExact
+    }
+
+    /// The bytes to write to the log.
+    package func withBody<Result>(_ body: (RawSpan) -> Result) -> Result {
+        if isExact { return body(message) }
+        let plain = kind == RequestKind.put ? encoded(PutRequest.self) : encoded(DeleteRangeRequest.self)
+        return body(plain.rawSpan)
+    }
+
+    private func encoded<Message: WireMessage>(_ type: Message.Type) -> Bytes {
+        do throws(WireError) { return try type.init(decoding: message).encoded() } catch {
+            unreachable("\(type.descriptor.name) was read before: \(error)")
+        }
+    }
+}
+
+package struct CheckedPut: ~Escapable {
+    package let request: PutRequestView
+    package let checked: CheckedRequest
+
+    @_lifetime(copy message)
+    package init(_ message: RawSpan) throws(GRPCStatus) {
+        do throws(WireError) { request = try PutRequestView(decoding: message) } catch { throw EtcdError.undecodableRequest("\(error)") }
+        try RequestChecks.put(request)
+        checked = CheckedRequest(RequestKind.put, message, isExact: request.encodedSize == message.byteCount)
+    }
+}
+
+package struct CheckedDelete: ~Escapable {
+    package let request: DeleteRangeRequestView
+    package let checked: CheckedRequest
+
+    @_lifetime(copy message)
+    package init(_ message: RawSpan) throws(GRPCStatus) {
+        do throws(WireError) { request = try DeleteRangeRequestView(decoding: message) } catch {
+            throw EtcdError.undecodableRequest("\(error)")
+        }
+        try RequestChecks.deleteRange(request)
+        checked = CheckedRequest(RequestKind.deleteRange, message, isExact: request.encodedSize == message.byteCount)
+    }
+}
+
+package struct CheckedTxn: ~Escapable {
+    package let facts: TxnFacts
+    package let checked: CheckedRequest
+
+    /// Nil when the message contains more than the fields of a transaction. It must then be encoded anew and checked again, because
+    /// the remainder may mean something else.
+    @_lifetime(copy message)
+    package init?(_ message: RawSpan, operationsMax: Int) throws(GRPCStatus) {
+        facts = try RequestChecks.txn(message, operationsMax: operationsMax)
+        guard facts.isExact else { return nil }
+        checked = CheckedRequest(RequestKind.txn, message, isExact: true)
+    }
+}

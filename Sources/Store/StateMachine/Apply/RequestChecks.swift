@@ -1,0 +1,71 @@
+// Checks of requests that need no state, in the order in which clients see their errors (docs/spec/requests.md). They run when a
+// request arrives, never on log entries.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+package enum RequestChecks {
+    package static func range(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
+        guard request.key.byteCount > 0 else { throw EtcdError.emptyKey }
+        guard RangeOptions.isKnownSort(request.sortOrder, request.sortTarget) else { throw EtcdError.invalidSortOption }
+    }
+
+    package static func put(_ request: borrowing PutRequestView) throws(GRPCStatus) {
+        guard request.key.byteCount > 0 else { throw EtcdError.emptyKey }
+        if request.ignoreValue && request.value.byteCount > 0 { throw EtcdError.valueProvided }
+        if request.ignoreLease && request.lease != 0 { throw EtcdError.leaseProvided }
+    }
+
+    package static func deleteRange(_ request: borrowing DeleteRangeRequestView) throws(GRPCStatus) {
+        guard request.key.byteCount > 0 else { throw EtcdError.emptyKey }
+    }
+
+    @discardableResult
+    package static func txn(_ request: RawSpan, operationsMax: Int) throws(GRPCStatus) -> TxnFacts {
+        do {
+            return try TxnRules.check(request, operationsMax: operationsMax)
+        } catch {
+            throw GRPCStatus(error)
+        }
+    }
+
+    package static func roleGrantPermission(_ request: AuthRoleGrantPermissionRequest) throws(GRPCStatus) {
+        guard let permission = request.perm else { throw EtcdError.permissionNotGiven }
+        try AuthStore.checkGrantedRange(permission)
+    }
+
+    /// Refuses a password that bcrypt would cut off, or that the system's crypt cannot read to its end.
+    package static func password(_ password: AnyText) throws(GRPCStatus) {
+        guard password.bytes.count <= passwordBytesMax else { throw EtcdError.passwordTooLong }
+        guard !password.bytes.contains(0) else { throw EtcdError.authFailed }
+    }
+}
+
+extension AlarmRequest {
+    /// Whether the request asks for alarms, or changes one of a known type.
+    package var isMeaningful: Bool {
+        switch action {
+        case .get: true
+        case .activate: alarm == .nospace || alarm == .corrupt
+        case .deactivate: alarm != .none || memberID != 0
+        default: false
+        }
+    }
+}
+
+extension GRPCStatus {
+    package init(_ refusal: TxnRefusal) {
+        switch refusal {
+        case .malformed(let error): self = EtcdError.undecodableRequest("\(error)")
+        case .tooManyOperations: self = EtcdError.tooManyOps
+        case .emptyKey: self = EtcdError.emptyKey
+        case .keyNotFound: self = EtcdError.keyNotFound
+        case .valueProvided: self = EtcdError.valueProvided
+        case .leaseProvided: self = EtcdError.leaseProvided
+        case .invalidSort: self = EtcdError.invalidSortOption
+        case .duplicateKey: self = EtcdError.duplicateKey
+        }
+    }
+}

@@ -1,0 +1,113 @@
+// Decides who may make which kind of request (docs/spec/requests.md#users). The API calls these functions before it proposes, and
+// the state machine calls them again when it applies. With authentication off they return at once.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension StateMachine {
+    package func authoriseRange(_ request: borrowing RangeRequestView, _ identity: Identity) throws(GRPCStatus) {
+        try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd)
+    }
+
+    package func authorisePut(_ request: borrowing PutRequestView, _ identity: Identity) throws(GRPCStatus) {
+        guard auth.isEnabled else { return }
+        try authorisePut(
+            identity, key: request.key, lease: LeaseID(request.lease), wantsPrevious: request.prevKv)
+    }
+
+    package func authoriseDeleteRange(
+        _ request: borrowing DeleteRangeRequestView, _ identity: Identity
+    ) throws(GRPCStatus) {
+        guard auth.isEnabled else { return }
+        try auth.check(identity, .write, key: request.key, rangeEnd: request.rangeEnd)
+        if request.prevKv { try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd) }
+    }
+
+    private func authorisePut(
+        _ identity: Identity, key: RawSpan, lease: LeaseID, wantsPrevious: Bool
+    ) throws(GRPCStatus) {
+        let none: Bytes = []
+        try auth.check(identity, .write, key: key, rangeEnd: none.rawSpan)
+        // The key will be deleted together with all other keys of the lease, so the caller must be allowed to write those as well.
+        if lease != .none { try authoriseLeaseKeys(lease, .write, identity) }
+        if wantsPrevious { try auth.check(identity, .read, key: key, rangeEnd: none.rawSpan) }
+    }
+
+    /// The caller must be allowed to write all keys of the lease. An unknown lease, or one without keys, is allowed.
+    package func authoriseLeaseKeys(
+        _ lease: LeaseID, _ access: AuthStore.Access, _ identity: Identity
+    ) throws(GRPCStatus) {
+        guard auth.isEnabled, let keys = lessor.keys(of: lease), !keys.isEmpty else { return }
+        if let allowed = try auth.restriction(identity, access), !keys.areAll(in: allowed) { throw EtcdError.permissionDenied }
+    }
+
+    /// Keeping a lease alive needs a valid user who may write its keys.
+    package func authoriseLeaseRenewal(_ lease: LeaseID, _ identity: Identity) throws(GRPCStatus) {
+        try auth.checkUser(identity)
+        try authoriseLeaseKeys(lease, .write, identity)
+    }
+
+    package func authoriseLeaseRevoke(_ lease: LeaseID, _ identity: Identity) throws(GRPCStatus) {
+        try authoriseLeaseRenewal(lease, identity)
+    }
+
+    package func authoriseTimeToLive(_ lease: LeaseID, withKeys: Bool, _ identity: Identity) throws(GRPCStatus) {
+        try auth.checkUser(identity)
+        if withKeys { try authoriseLeaseKeys(lease, .read, identity) }
+    }
+
+    /// Checks all compares of a transaction, and all operations of both branches. `atApply`: check an entry by the rules of the
+    /// cluster, which below 3.7 ignore direct ranges (docs/spec/apply.md#logged-ranges). Otherwise everything is checked, before
+    /// anything is proposed.
+    package func authoriseTxn(_ request: RawSpan, _ identity: Identity, atApply: Bool) throws(GRPCStatus) {
+        guard auth.isEnabled else { return }
+        try authoriseTxn(
+            request, identity, skipsRanges: atApply && !checksLoggedRanges, isFull: !atApply || auth.rules.checksNestedTransactions)
+    }
+
+    private func authoriseTxn(
+        _ request: RawSpan, _ identity: Identity, skipsRanges: Bool, isFull: Bool
+    ) throws(GRPCStatus) {
+        do {
+            let txn = try TxnRequestView(decoding: request)
+            var compares = txn.compare.makeIterator()
+            while let bytes = compares.next() {
+                let compare = try CompareView(decoding: bytes)
+                try auth.check(identity, .read, key: compare.key, rangeEnd: compare.rangeEnd)
+            }
+            try authorise(txn.success, identity, skipsRanges: skipsRanges, isFull: isFull)
+            try authorise(txn.failure, identity, skipsRanges: skipsRanges, isFull: isFull)
+        } catch let status as GRPCStatus {
+            throw status
+        } catch {
+            throw EtcdError.undecodableRequest("\(error)")
+        }
+    }
+
+    private func authorise(
+        _ operations: borrowing RepeatedPayloads, _ identity: Identity, skipsRanges: Bool, isFull: Bool
+    ) throws {
+        var list = operations.makeIterator()
+        while let bytes = list.next() {
+            let operation = try RequestOpView(decoding: bytes)
+            switch operation.requestField {
+            case 1 where !skipsRanges:
+                try authoriseRange(try RangeRequestView(decoding: operation.requestRange), identity)
+            case 2:
+                let put = try PutRequestView(decoding: operation.requestPut)
+                try authorisePut(
+                    identity, key: put.key, lease: isFull ? LeaseID(put.lease) : .none,
+                    wantsPrevious: isFull && put.prevKv)
+            case 3:
+                try authoriseDeleteRange(try DeleteRangeRequestView(decoding: operation.requestDeleteRange), identity)
+            case 4 where isFull:
+                // Every member checks the ranges in nested transactions.
+                try authoriseTxn(operation.requestTxn, identity, skipsRanges: false, isFull: true)
+            default:
+                break
+            }
+        }
+    }
+}

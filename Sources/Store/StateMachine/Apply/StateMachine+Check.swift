@@ -1,0 +1,70 @@
+// Checks whether an entry can be applied before it is written to the log. Followers forward proposals to the leader, and nobody
+// knows which program checked them. Once an entry is committed it is too late.
+
+import Compatibility
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension StateMachine {
+    /// False for an entry on which a member would crash, either this one or one of another release with stricter rules.
+    package func canApply(_ data: RawSpan) -> Bool {
+        guard data.byteCount > 0, let entry = try? InternalRaftRequestView(decoding: data), entry.kindField != RequestKind.legacy
+        else { return canApplyLegacy(data) }
+        // Other implementations read the header without checking that there is one.
+        guard entry.hasHeader, entry.requestID != 0 else { return false }
+        switch entry.kindField {
+        case RequestKind.put: return (try? PutRequestView(decoding: entry.body)) != nil
+        case RequestKind.txn: return TxnRules.isApplicable(entry.body)
+        case RequestKind.deleteRange: return (try? DeleteRangeRequestView(decoding: entry.body)) != nil
+        case RequestKind.range: return (try? RangeRequestView(decoding: entry.body)) != nil
+        case RequestKind.alarm: return (try? AlarmRequest(decoding: entry.body))?.isMeaningful ?? false
+        case RequestKind.clusterVersionSet:
+            guard let request = try? MembershipPB.ClusterVersionSetRequest(decoding: entry.body) else { return false }
+            return canRise(to: request.ver)
+        case RequestKind.memberAttributesSet:
+            guard let request = try? MembershipPB.ClusterMemberAttrSetRequest(decoding: entry.body) else { return false }
+            return isKnown(MemberID(request.memberID))
+        default:
+            guard let type = StateMachine.loggedMessages[entry.kindField] else { return false }
+            return (try? type.init(decoding: entry.body)) != nil
+        }
+    }
+
+    package func canApplyMembershipChange(_ data: RawSpan) -> Bool {
+        guard let entry = try? RaftPB.ConfChange(decoding: data) else { return false }
+        return Membership.Change(kind: entry.type.rawValue, node: MemberID(entry.nodeId), context: entry.context ?? []) != nil
+    }
+
+    private func canApplyLegacy(_ data: RawSpan) -> Bool {
+        guard let request = LegacyEntry.request(in: data) else { return false }
+        if request.method == "PUT", request.path == "/0/version" { return canRise(to: request.val) }
+        guard request.method == "PUT", let id = memberPublished(request.path) else { return true }
+        var member = MemberRecord(id: id, peerURLs: [])
+        return isKnown(id) && member.publish(attributesJSON: Bytes(request.val.utf8))
+    }
+
+    /// Upstream's members crash when an unknown member publishes its attributes.
+    private func isKnown(_ id: MemberID) -> Bool { membership[id] != nil || membership.removed.contains(id) }
+
+    private func canRise(to text: String) -> Bool {
+        guard let version = ClusterVersion(text) else { return false }
+        return version.release <= settings.serverVersion.release
+    }
+
+    /// The messages by the number of their field in an entry.
+    static let loggedMessages: [UInt32: any LoggedMessage.Type] = {
+        let types: [any LoggedMessage.Type] = [
+            CompactionRequest.self, LeaseGrantRequest.self, LeaseRevokeRequest.self, LeaseCheckpointRequest.self,
+            AlarmRequest.self, AuthEnableRequest.self, AuthDisableRequest.self, AuthStatusRequest.self,
+            InternalAuthenticateRequest.self, AuthUserAddRequest.self, AuthUserDeleteRequest.self, AuthUserGetRequest.self,
+            AuthUserChangePasswordRequest.self, AuthUserGrantRoleRequest.self, AuthUserRevokeRoleRequest.self,
+            AuthUserListRequest.self, AuthRoleListRequest.self, AuthRoleAddRequest.self, AuthRoleDeleteRequest.self,
+            AuthRoleGetRequest.self, AuthRoleGrantPermissionRequest.self, AuthRoleRevokePermissionRequest.self,
+            MembershipPB.ClusterMemberAttrSetRequest.self, MembershipPB.DowngradeInfoSetRequest.self,
+            DowngradeVersionTestRequest.self,
+        ]
+        return Dictionary(uniqueKeysWithValues: types.map { ($0.requestKind, $0) })
+    }()
+}

@@ -1,0 +1,134 @@
+// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's second-version
+// API, which members of 3.4 and 3.5 use for the same facts (docs/spec/apply.md#facts-about-the-cluster).
+
+import Compatibility
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension StateMachine {
+    func applyAlarm(_ request: AlarmRequest, _ isAwaited: Bool, _ output: inout Bytes) -> Applied.Effect {
+        let alarm = Alarms.Alarm(member: request.memberID, type: request.alarm)
+        let listed: [Alarms.Alarm]
+        var effect = Applied.Effect.none
+        switch request.action {
+        case .get:
+            listed = alarms.list(request.alarm)
+        case .activate:
+            listed = alarms.activate(alarm, into: &kv.batch).map { [$0] } ?? []
+            if !listed.isEmpty { effect = .alarmsChanged }
+        case .deactivate:
+            listed = alarms.deactivate(alarm, into: &kv.batch).map { [$0] } ?? []
+            if !listed.isEmpty { effect = .alarmsChanged }
+        default:
+            listed = []
+        }
+        if isAwaited {
+            let members = listed.map { AlarmMember(memberID: $0.member, alarm: $0.type) }
+            AlarmResponse(header: responseHeader, alarms: members).append(to: &output)
+        }
+        return effect
+    }
+
+    func applyClusterVersion(_ text: String, index: LogIndex) throws(Refusal) -> Applied.Effect {
+        guard let version = ClusterVersion(text) else { throw .halt(.undecodableEntry(index: index)) }
+        guard version.release <= settings.serverVersion.release else {
+            throw .halt(.clusterVersionAboveOwn(cluster: version, own: settings.serverVersion))
+        }
+        let former = membership.version
+        membership.setVersion(version, into: &kv.batch)
+        return .clusterVersionChanged(version, from: former)
+    }
+
+    func applyAttributes(_ request: MembershipPB.ClusterMemberAttrSetRequest) {
+        // For a member that was removed meanwhile this has no effect, as on every other member.
+        _ = membership.publish(
+            MemberID(request.memberID), name: request.memberAttributes?.name ?? "",
+            clientURLs: request.memberAttributes?.clientUrls ?? [], into: &kv.batch)
+    }
+
+    func applyDowngrade(_ request: MembershipPB.DowngradeInfoSetRequest) {
+        let target = request.enabled ? request.ver : ""
+        membership.setDowngrade(Membership.Downgrade(isEnabled: request.enabled, target: target), into: &kv.batch)
+    }
+
+    // MARK: second-version requests
+
+    /// Applies an entry in the old form, either alone, as members write it, or wrapped in an InternalRaftRequest.
+    func applyLegacy(_ data: RawSpan, index: LogIndex) -> Applied {
+        guard let request = LegacyEntry.request(in: data) else { return Applied(effect: .halt(.undecodableEntry(index: index))) }
+        var applied = Applied(requestID: request.id)
+        guard request.method == "PUT" else { return applied }
+        if request.path == "/0/version" {
+            do {
+                applied.effect = try applyClusterVersion(request.val, index: index)
+            } catch {
+                switch error {
+                case .halt(let reason): applied.effect = .halt(reason)
+                case .failed(let reason): applied.outcome = .failed(reason)
+                }
+            }
+        } else if let id = memberPublished(request.path) {
+            var member = membership[id] ?? MemberRecord(id: id, peerURLs: [])
+            guard member.publish(attributesJSON: Bytes(request.val.utf8)) else {
+                return Applied(requestID: request.id, effect: .halt(.undecodableEntry(index: index)))
+            }
+            _ = membership.publish(id, name: member.name, clientURLs: member.clientURLs, into: &kv.batch)
+        }
+        // Everything else belongs to clients of the v2 API, whose data is not kept.
+        return applied
+    }
+
+    /// Reads the member's id from `/0/members/<id>/attributes`.
+    func memberPublished(_ path: String) -> MemberID? {
+        let parts = path.split(separator: "/", omittingEmptySubsequences: false)
+        guard parts.count == 5, parts[0].isEmpty, parts[1] == "0", parts[2] == "members", parts[4] == "attributes"
+        else { return nil }
+        return MemberID(hexadecimal: parts[3])
+    }
+}
+
+/// Entries that publish facts in the form that 3.4 needs. A member of 3.7 stops when it reads one, so they are written only while
+/// there may be a member of 3.4 (`MembershipForm`). All scalars are always written.
+package struct LegacyEntry {
+    package let data: Bytes
+
+    /// Whether the data of a committed entry has the old form, wrapped or not.
+    package static func isOne(_ data: RawSpan) -> Bool {
+        guard data.byteCount > 0 else { return false }
+        guard let view = try? InternalRaftRequestView(decoding: data) else { return true }
+        return view.kindField == RequestKind.legacy
+    }
+
+    /// The request of an entry in the old form.
+    static func request(in data: RawSpan) -> Request? {
+        // The order matters. The method of an unwrapped entry is text and never a valid message, but a message may look like text.
+        if let entry = try? InternalRaftRequest(decoding: data), case .v2(let wrapped)? = entry.kind { return wrapped }
+        guard let bare = try? Request(decoding: data), !bare.method.isEmpty else { return nil }
+        return bare
+    }
+
+    /// The key that a client of the v2 API changes with this entry; nil for all others. Such keys are not kept here.
+    package static func keyOfClient(in data: RawSpan) -> String? {
+        guard isOne(data), let request = request(in: data), ["PUT", "POST", "DELETE"].contains(request.method) else { return nil }
+        return request.path.hasPrefix("/1/") ? String(request.path.dropFirst(2)) : nil
+    }
+
+    package static func publish(requestID: UInt64, _ member: MemberRecord) -> LegacyEntry {
+        put(requestID, "/0/members/\(member.id)/attributes", String(decoding: member.attributesJSON, as: UTF8.self))
+    }
+
+    package static func clusterVersion(requestID: UInt64, _ version: ClusterVersion) -> LegacyEntry {
+        put(requestID, "/0/version", version.description)
+    }
+
+    private static func put(_ requestID: UInt64, _ path: String, _ value: String) -> LegacyEntry {
+        var request = Request()
+        request.id = requestID
+        request.method = "PUT"
+        request.path = path
+        request.val = value
+        return LegacyEntry(data: request.encoded())
+    }
+}

@@ -1,0 +1,91 @@
+// Tells before an entry is applied how many keys it deletes, compares, or counts for a new quota. These are the only ways in which a
+// small entry can be much work. The member applies entries with very many in slices (`Member+LongEntry`).
+
+import MVCC
+import Primitives
+import Protobuf
+
+/// What is read of each entry before it is applied.
+package struct LoggedRequest {
+    package let id: UInt64
+    package let kind: UInt32
+    /// False for those of which `keysVisited` need not be asked, such as nearly all puts.
+    package let mayVisitMany: Bool
+
+    /// Nil for an entry that is no request in today's form.
+    package init?(in data: Bytes) {
+        guard !data.isEmpty, let entry = try? InternalRaftRequestView(decoding: data.rawSpan) else { return nil }
+        (id, kind) = (entry.requestID, entry.kindField)
+        mayVisitMany =
+            switch kind {
+            case RequestKind.put: PrefixQuotas.mayBeRule(put: entry.body)
+            case RequestKind.deleteRange, RequestKind.txn, RequestKind.leaseRevoke: true
+            default: false
+            }
+    }
+}
+
+extension StateMachine {
+    /// Costs a few look-ups in the index for each range, and nothing for entries without one. It is an estimate: of a transaction both
+    /// branches are counted, as of now.
+    package func keysVisited(by data: RawSpan) -> Int {
+        guard let entry = try? InternalRaftRequestView(decoding: data) else { return 0 }
+        switch entry.kindField {
+        case RequestKind.put: return PrefixQuotas.keysCounted(for: entry.body, kv)
+        case RequestKind.deleteRange: return deleted(entry.body)
+        case RequestKind.txn: return visited(byTxn: entry.body, depth: 1)
+        case RequestKind.leaseRevoke:
+            return (try? LeaseRevokeRequest(decoding: entry.body)).flatMap { lessor.keys(of: LeaseID($0.id))?.count } ?? 0
+        default: return 0
+        }
+    }
+
+    /// The same for a transaction that is not in the log.
+    package func keysVisited(byTxn txn: RawSpan) -> Int { visited(byTxn: txn, depth: 1) }
+
+    /// How many keys a range has to look at, as of now.
+    package func keysVisited(byRange request: RawSpan) -> Int {
+        guard let range = try? RangeRequestView(decoding: request), !range.rangeEnd.isEmpty else { return 0 }
+        let (count, options) = (kv.count(from: range.key, to: range.rangeEnd), RangeOptions(range))
+        if options.visitsAll { return count }
+        return options.countOnly ? 0 : options.limit > 0 ? min(count, Int(options.limit)) : count
+    }
+
+    private func deleted(_ request: RawSpan) -> Int {
+        guard let delete = try? DeleteRangeRequestView(decoding: request), !delete.rangeEnd.isEmpty else { return 0 }
+        return kv.count(from: delete.key, to: delete.rangeEnd)
+    }
+
+    /// A key that is compared may have to be read from the store, and costs several times as much as one that is deleted.
+    private static let comparedCost = 4
+
+    private func visited(byTxn request: RawSpan, depth: Int) -> Int {
+        guard depth <= TxnRules.appliedDepthMax, let txn = try? TxnRequestView(decoding: request) else { return 0 }
+        var (compares, sum) = (txn.compare.makeIterator(), 0)
+        while let bytes = compares.next() {
+            guard let compare = try? CompareView(decoding: bytes), !compare.rangeEnd.isEmpty else { continue }
+            sum += Self.comparedCost * kv.count(from: compare.key, to: compare.rangeEnd)
+        }
+        return sum + visited(by: txn.success, depth) + visited(by: txn.failure, depth)
+    }
+
+    private func visited(by operations: borrowing RepeatedPayloads, _ depth: Int) -> Int {
+        var (list, sum) = (operations.makeIterator(), 0)
+        while let bytes = list.next() {
+            guard Self.mayVisitMany(operation: bytes), let operation = try? RequestOpView(decoding: bytes) else { continue }
+            switch operation.requestField {
+            case 2: sum += PrefixQuotas.keysCounted(for: operation.requestPut, kv)
+            case 3: sum += deleted(operation.requestDeleteRange)
+            case 4: sum += visited(byTxn: operation.requestTxn, depth: depth + 1)
+            default: break
+            }
+        }
+        return sum
+    }
+
+    /// An operation has one field. Most are puts and ranges, and need not be decoded for this.
+    private static func mayVisitMany(operation: RawSpan) -> Bool {
+        guard operation.byteCount > 3, operation[byte: 0] == 0x12 else { return operation.byteCount > 0 && operation[byte: 0] > 0x12 }
+        return PrefixQuotas.mayBeRule(put: operation.extracting((operation[byte: 1] < 0x80 ? 2 : 3)..<operation.byteCount))
+    }
+}

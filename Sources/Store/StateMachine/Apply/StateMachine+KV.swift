@@ -1,0 +1,202 @@
+// Applies requests about keys: range, put, delete, transactions and compaction. Answers are written straight into the output: first
+// the header with the revision that the change will have, then pairs copied from the store.
+
+import Compatibility
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension StateMachine {
+    /// Answers a read from the applied state. The caller must have waited until that is recent enough. An answer heavier than
+    /// `weightMax` is cut, and the returned value produces the rest.
+    @discardableResult
+    package func range(
+        _ request: borrowing RangeRequestView, _ identity: Identity, weightMax: Int = .max, into output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
+        try auth.check(identity, .read, key: request.key, rangeEnd: request.rangeEnd)
+        return try answerRange(request, weightMax: weightMax, into: &output)
+    }
+
+    /// The same without checking permissions.
+    @discardableResult
+    package func answerRange(
+        _ request: borrowing RangeRequestView, weightMax: Int = .max, into output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
+        let start = output.count
+        header.append(revision: kv.visibleRevision, term: raftTerm, to: &output)
+        do {
+            let result = try kv.range(
+                request.key, request.rangeEnd, RangeOptions(request), weightMax: weightMax, into: &output)
+            if let rest = result.rest { return AnswerRest(rest.cursor) }
+            result.appendCounts(to: &output)
+            return nil
+        } catch {
+            output.removeSubrange(start...)
+            throw GRPCStatus(error)
+        }
+    }
+
+    func applyPut(
+        _ request: borrowing PutRequestView, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+    ) throws(GRPCStatus) {
+        if alarms.isCorrupt { throw EtcdError.corrupt }
+        if alarms.isOutOfSpace { throw EtcdError.noSpace }
+        try authorisePut(request, identity)
+        let lease = LeaseID(request.lease)
+        guard lease == .none || lessor.contains(lease) else { throw EtcdError.leaseNotFound }
+        if request.ignoreValue || request.ignoreLease {
+            guard kv.current(request.key) != nil else { throw EtcdError.keyNotFound }
+        }
+        if isAwaited {
+            // From here on the put cannot fail, and gets the next revision.
+            header.append(revision: kv.currentRevision + 1, term: raftTerm, to: &output)
+            if request.prevKv { _ = kv.appendCurrent(request.key, field: 0x12, to: &output) }
+        }
+        kv.beginWrite()
+        kv.put(request)
+        attachLeases()
+        kv.endWrite()
+    }
+
+    func applyDeleteRange(
+        _ request: borrowing DeleteRangeRequestView, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+    ) throws(GRPCStatus) {
+        if alarms.isCorrupt { throw EtcdError.corrupt }
+        try authoriseDeleteRange(request, identity)
+        var previous: Bytes = []
+        swap(&previous, &scratch)
+        kv.beginWrite()
+        var rest: AnswerRest?
+        if isAwaited && request.prevKv {
+            rest = kv.listPrevious(request.key, request.rangeEnd, field: 0x1a, weightMax: answerWeightMax, into: &previous)
+        }
+        let deleted = kv.deleteRange(request.key, request.rangeEnd)
+        attachLeases()
+        kv.endWrite()
+        if isAwaited {
+            header.append(revision: kv.currentRevision, term: raftTerm, to: &output)
+            FieldBytes.number(0x10, UInt64(deleted), &output)
+            output.append(contentsOf: previous)
+            answerRest = rest
+        }
+        previous.removeAll(keepingCapacity: previous.capacity <= 1 << 16)
+        swap(&previous, &scratch)
+    }
+
+    /// Whether the ranges directly in a logged transaction decide about its writes. This follows the cluster's version, which is
+    /// replicated, so all members agree at every index.
+    var checksLoggedRanges: Bool { membership.version?.checksLoggedRanges ?? false }
+
+    /// Below 3.7, direct ranges never decide whether the writes happen, because other members in a mixed cluster ignore them
+    /// (docs/spec/apply.md#logged-ranges). The proposer has checked them with `checkTxnProposal`. If one cannot be read after all,
+    /// its client receives the error, although the writes were done.
+    func applyTxn(
+        _ request: RawSpan, _ identity: Identity, _ isAwaited: Bool, _ output: inout Bytes
+    ) throws(GRPCStatus) {
+        if alarms.isCorrupt { throw EtcdError.corrupt }
+        if alarms.isOutOfSpace, StateMachine.hasPut(txn: request, nested: membership.version?.refusesNestedPutsAtApply ?? false) {
+            throw EtcdError.noSpace
+        }
+        try authoriseTxn(request, identity, atApply: true)
+        let ranges = TxnRanges(areChecked: checksLoggedRanges, areAnswered: isAwaited, weightMax: answerWeightMax)
+        answerRest = try runTxn(isAnswered: isAwaited, &output) { body throws(KeyValueError) in
+            try kv.txn(request, ranges: ranges, leaseExists: { lessor.contains(LeaseID($0)) }, changed: attachLeases, into: &body)
+        }
+    }
+
+    private func runTxn(
+        isAnswered: Bool = true, revision: Int64? = nil, _ output: inout Bytes, _ run: (inout Bytes) throws(KeyValueError) -> TxnOutcome
+    ) throws(GRPCStatus) -> AnswerRest? {
+        var body: Bytes = []
+        swap(&body, &scratch)
+        defer {
+            body.removeAll(keepingCapacity: body.capacity <= 1 << 16)
+            swap(&body, &scratch)
+        }
+        do throws(KeyValueError) {
+            let outcome = try run(&body)
+            if isAnswered {
+                if let error = outcome.rangeError { throw error }
+                header.append(revision: revision ?? kv.currentRevision, term: raftTerm, to: &output)
+                output.append(contentsOf: body)
+            }
+            return outcome.rest
+        } catch {
+            throw GRPCStatus(error)
+        }
+    }
+
+    /// Answers a transaction that contains only ranges (`TxnFacts.isReadOnly`) from the applied state.
+    /// `weightMax`: as in `range`.
+    @discardableResult
+    package func readOnlyTxn(
+        _ request: RawSpan, _ identity: Identity, compares: SettledCompares? = nil, weightMax: Int = .max, into output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
+        try authoriseTxn(request, identity, atApply: false)
+        return try runTxn(revision: compares?.revision, &output) { body throws(KeyValueError) in
+            try kv.readOnlyTxn(request, compares: compares, weightMax: weightMax, into: &body)
+        }
+    }
+
+    /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the
+    /// branch that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read
+    /// and ask again before refusing it.
+    package func checkTxnProposal(_ request: RawSpan, _ identity: Identity, _ facts: TxnFacts, compares: SettledCompares? = nil)
+        throws(GRPCStatus)
+    {
+        try authoriseTxn(request, identity, atApply: false)
+        guard facts.readsHistory else { return }
+        do { try kv.checkDirectRanges(request, compares: compares, leaseExists: { lessor.contains(LeaseID($0)) }) } catch {
+            throw GRPCStatus(error)
+        }
+    }
+
+    /// Whether either branch contains a put. `nested`: puts in nested transactions count too.
+    private static func hasPut(txn request: RawSpan, nested: Bool) -> Bool {
+        guard let txn = try? TxnRequestView(decoding: request) else { return false }
+        return StateMachine.hasPut(txn.success, nested: nested) || StateMachine.hasPut(txn.failure, nested: nested)
+    }
+
+    private static func hasPut(_ operations: borrowing RepeatedPayloads, nested: Bool) -> Bool {
+        var list = operations.makeIterator()
+        while let bytes = list.next() {
+            guard let operation = try? RequestOpView(decoding: bytes) else { continue }
+            if operation.requestField == 2 { return true }
+            if nested, operation.requestField == 4, hasPut(txn: operation.requestTxn, nested: true) { return true }
+        }
+        return false
+    }
+
+    func applyCompaction(
+        _ request: CompactionRequest, _ isAwaited: Bool, _ output: inout Bytes
+    ) throws(GRPCStatus) -> Applied.Effect {
+        if alarms.isCorrupt { throw EtcdError.corrupt }
+        do { try kv.compact(request.revision) } catch { throw GRPCStatus(error) }
+        answer(isAwaited, &output)
+        return .compactionScheduled
+    }
+
+    /// Updates the leases of the keys that the present transaction has changed.
+    func attachLeases() {
+        for change in kv.changes {
+            // Also for those that need nothing: to pass half a million takes ten milliseconds.
+            kv.breather.step()
+            guard change.lease != 0 || lessor.hasKeys else { continue }
+            kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }
+        }
+    }
+}
+
+extension GRPCStatus {
+    /// The error for the client.
+    package init(_ error: KeyValueError) {
+        switch error {
+        case .compacted: self = EtcdError.compacted
+        case .future: self = EtcdError.futureRevision
+        case .keyNotFound: self = EtcdError.keyNotFound
+        case .leaseNotFound: self = EtcdError.leaseNotFound
+        case .noRoomToSort: self = EtcdError.noRoomToSort
+        }
+    }
+}

@@ -1,0 +1,267 @@
+// The replicated state of a member. It changes only by applying committed entries in order.
+//
+//     entry  ->  apply  ->  keys (MVCC), leases, users, alarms, members      all into one batch
+//                       ->  Applied: the answer for the client that waits, and what the member must do
+//
+// Members that apply the same entries hold the same state, identical to the byte where it is hashed. An outcome may therefore
+// depend only on the state, the entry and its index: not on time, on waiting clients, or on free disk space. (Lease deadlines and
+// tokens depend on time, but they decide nothing here.) A request that fails changes nothing but the index.
+//
+// The index and term of the last applied entry are stored in the same batch as its changes (`takeBatch`), so a crash can neither
+// lose nor repeat an entry. The member's thread owns the state machine.
+//
+// Cost of a put: the borrowed view of the entry, a few comparisons, KeyValueStore.put, some thirty bytes of answer.
+
+import Compatibility
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+package final class StateMachine {
+    package struct Settings: Sendable {
+        package var member: MemberID
+        package var cluster: ClusterID
+        /// The version that this server announces. The cluster's version must not be higher.
+        package var serverVersion = Level.newest.version
+        package var lease = Lessor.Settings()
+        package var learnersMax = Membership.learnersMaxDefault
+        package var authRules = AuthStore.Rules.current
+        package var tokenTimeToLive = SimpleTokens.defaultTimeToLive
+        /// See `KeyValueStore.remembersCompactionHashes`.
+        package var remembersCompactionHashes = false
+
+        package init(member: MemberID, cluster: ClusterID) {
+            self.member = member
+            self.cluster = cluster
+        }
+    }
+
+    package let settings: Settings
+    package let kv: KeyValueStore
+    package var lessor: Lessor
+    package let auth: AuthStore
+    package internal(set) var alarms = Alarms()
+    package internal(set) var membership: Membership
+
+    package private(set) var appliedIndex: LogIndex
+    package private(set) var appliedTerm: Term
+
+    /// The member sets this once a turn: the time for leases and tokens, and raft's term for headers.
+    package var clock = ApplyClock()
+    package var raftTerm: Term = 0
+
+    /// The answer of an entry is cut at this weight. Who lowers it must take `answerRest` after each entry that is awaited.
+    package var answerWeightMax = Int.max
+    package var answerRest: AnswerRest?
+
+    package let header: AnswerHeader
+    /// Empty between calls.
+    var scratch: Bytes = []
+    private var hasUnsavedIndex = false
+
+    private static let indexKey = Bytes("consistent_index".utf8)
+    private static let termKey = Bytes("term".utf8)
+    private static let confStateKey = Bytes("confState".utf8)
+
+    /// Opens the state in a store. An empty store becomes that of a new member.
+    package init(
+        _ store: any OrderedStore, settings: Settings, hasher: any PasswordHasher, signer: (any TokenSigner)? = nil,
+        breather: Breather = Breather()
+    ) throws(RestoreError) {
+        self.settings = settings
+        header = AnswerHeader(cluster: settings.cluster, member: settings.member)
+        let view = store.view()
+        try RecordCheck.checkAllButRevisions(view)
+        var lessor = Lessor(settings.lease)
+        try lessor.restore(view)
+        kv = try KeyValueStore(store, breather: breather) { key, lease in lessor.setLease(of: key.rawSpan, to: LeaseID(lease)) }
+        kv.remembersCompactionHashes = settings.remembersCompactionHashes
+        self.lessor = lessor
+        auth = AuthStore(
+            hasher: hasher, signer: signer, rules: settings.authRules,
+            tokens: SimpleTokens(timeToLive: settings.tokenTimeToLive))
+        try auth.restore(view)
+        membership = Membership(learnersMax: settings.learnersMax)
+        try membership.restore(view)
+        try alarms.restore(view)
+
+        let index = StateMachine.number(StateMachine.indexKey, in: view)
+        appliedIndex = index ?? 0
+        appliedTerm = StateMachine.number(StateMachine.termKey, in: view) ?? 0
+        if index == nil && view.count(.auth) == 0 { auth.initialise(into: &kv.batch) }
+        completeMeta(view)
+    }
+
+    /// Adds what etcd's members expect in a store: raft's configuration, which 3.4 does not keep there, and the store's own
+    /// version, which may be outdated.
+    private func completeMeta(_ view: any StoreView) {
+        let stored = ClusterVersion.stored(in: view)
+        if stored != membership.version?.storageVersion { membership.putStorageVersion(into: &kv.batch) }
+        var hasConfState = false
+        view.get(.meta, StateMachine.confStateKey.rawSpan) { hasConfState = $0 != nil }
+        if !hasConfState, !membership.voters.isEmpty { recordConfState() }
+    }
+
+    /// Records the configuration according to the list of members. Raft must not be changing it.
+    private func recordConfState() {
+        recordConfState(voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
+    }
+
+    // MARK: batches
+
+    /// Returns everything that was applied since the last batch, with its index. The member submits it, and calls `batchCommitted`
+    /// when it is durable.
+    package func takeBatch() -> StoreBatch {
+        if hasUnsavedIndex {
+            kv.batch.put(.meta, StateMachine.indexKey, bigEndian(appliedIndex))
+            kv.batch.put(.meta, StateMachine.termKey, bigEndian(appliedTerm))
+            hasUnsavedIndex = false
+        }
+        return kv.takeBatch()
+    }
+
+    package var hasBatch: Bool { hasUnsavedIndex || !kv.batch.isEmpty }
+
+    @discardableResult
+    package func batchCommitted(_ number: UInt64) -> LargeMemory? { kv.batchCommitted(number) }
+
+    /// Saves what the next start would otherwise read from all revisions. Everything must be committed.
+    package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
+
+    /// The same for a member that serves, a few keys at a time.
+    package func saveIndex(_ walk: inout IndexWalk, keysMost: Int) {
+        let hasLeases = lessor.hasKeys
+        kv.save(&walk, keysMost: keysMost) { hasLeases ? lessor.lease(of: Bytes($0)).rawValue : 0 }
+    }
+
+    /// Records raft's configuration after a membership entry. It belongs into the same batch.
+    package func recordConfState(
+        voters: [MemberID], learners: [MemberID], votersOutgoing: [MemberID] = [], learnersNext: [MemberID] = [],
+        autoLeave: Bool = false
+    ) {
+        var parts: [String] = []
+        func add(_ name: String, _ ids: [MemberID]) {
+            if !ids.isEmpty { parts.append("\"\(name)\":[\(ids.map { String($0.rawValue) }.joined(separator: ","))]") }
+        }
+        add("voters", voters)
+        add("learners", learners)
+        add("voters_outgoing", votersOutgoing)
+        add("learners_next", learnersNext)
+        parts.append("\"auto_leave\":\(autoLeave)")
+        kv.batch.put(.meta, StateMachine.confStateKey, Bytes("{\(parts.joined(separator: ","))}".utf8))
+    }
+
+    /// Called after another member's snapshot became the store. The snapshot's document decides who is a member, and its index is
+    /// where to continue.
+    package func adopt(snapshotDocument: Bytes, index: LogIndex, term: Term) throws(SnapshotDocumentError) {
+        let document = try Membership(learnersMax: settings.learnersMax, snapshotDocument: snapshotDocument)
+        // The old document does not contain a downgrade in progress, but the table does.
+        membership = Membership(
+            learnersMax: settings.learnersMax, members: document.members, removed: document.removed,
+            version: document.version ?? membership.version, downgrade: membership.downgrade)
+        membership.storeAll(into: &kv.batch)
+        recordConfState()
+        appliedIndex = max(appliedIndex, index)
+        appliedTerm = max(appliedTerm, term)
+        hasUnsavedIndex = true
+    }
+
+    // MARK: applying
+
+    /// Applies a normal entry. With `isAwaited`, a client of this member waits for the result, which is either a response appended
+    /// to `output` or an error. Otherwise reads in the entry are skipped.
+    package func apply(
+        index: LogIndex, term: Term, data: RawSpan, isAwaited: Bool, output: inout Bytes
+    ) -> Applied {
+        if let reason = check(index, term) { return Applied(effect: .halt(reason)) }
+        kv.hide()
+        let applied = apply(data, index: index, isAwaited: isAwaited, output: &output)
+        // An entry that stops the member does not count. After a restart it comes again, perhaps to a release that can apply it.
+        if case .halt = applied.effect { return applied }
+        advance(to: index, term: term)
+        return applied
+    }
+
+    private func apply(_ data: RawSpan, index: LogIndex, isAwaited: Bool, output: inout Bytes) -> Applied {
+        if data.byteCount == 0 { return Applied(effect: .termBegan) }
+        guard let entry = try? InternalRaftRequestView(decoding: data), entry.kindField != RequestKind.legacy else {
+            return applyLegacy(data, index: index)
+        }
+        let revisionBefore = kv.currentRevision
+        var applied = Applied(requestID: entry.requestID)
+        let start = output.count
+        do {
+            applied.effect = try dispatch(entry, index: index, isAwaited: isAwaited, output: &output)
+            if isAwaited { applied.outcome = .answered }
+        } catch {
+            output.removeSubrange(start...)
+            switch error {
+            case .failed(let reason): if isAwaited { applied.outcome = .failed(reason) }
+            case .halt(let reason): applied.effect = .halt(reason)
+            }
+        }
+        applied.hasChanges = kv.currentRevision != revisionBefore
+        return applied
+    }
+
+    private func check(_ index: LogIndex, _ term: Term) -> HaltReason? {
+        invariant(index > appliedIndex, "entry \(index) applied after \(appliedIndex)")
+        // The applied term may have come from a damaged snapshot.
+        return term >= appliedTerm ? nil : .termBehindStore(index: index, term: term, storeTerm: appliedTerm)
+    }
+
+    private func advance(to index: LogIndex, term: Term) {
+        appliedIndex = index
+        appliedTerm = term
+        hasUnsavedIndex = true
+    }
+
+    /// Applies a membership entry. Raft must be told about the result.
+    package func applyMembershipChange(index: LogIndex, term: Term, data: RawSpan) -> AppliedMembershipChange {
+        if let reason = check(index, term) {
+            return AppliedMembershipChange(requestID: 0, kind: 0, node: .none, change: nil, failure: nil, halt: reason, removesSelf: false)
+        }
+        kv.hide()
+        let applied = applyMembershipChange(data, index: index)
+        if applied.halt == nil { advance(to: index, term: term) }
+        return applied
+    }
+
+    private func applyMembershipChange(_ data: RawSpan, index: LogIndex) -> AppliedMembershipChange {
+        var applied = AppliedMembershipChange(
+            requestID: 0, kind: 0, node: .none, change: nil, failure: nil, halt: nil, removesSelf: false)
+        guard let entry = try? RaftPB.ConfChange(decoding: data) else {
+            applied.halt = .undecodableEntry(index: index)
+            return applied
+        }
+        applied.requestID = entry.id
+        applied.kind = entry.type.rawValue
+        let node = MemberID(entry.nodeId)
+        guard let change = Membership.Change(kind: applied.kind, node: node, context: entry.context ?? []) else {
+            applied.halt = .badMembershipChange(index: index)
+            return applied
+        }
+        applied.change = change
+        do {
+            try membership.apply(change, into: &kv.batch)
+            applied.node = node
+            applied.removesSelf = change == .remove(settings.member)
+        } catch {
+            applied.failure = error
+        }
+        return applied
+    }
+
+    /// The last entry that was applied to a store.
+    package static func appliedIndex(in view: any StoreView) -> LogIndex { number(indexKey, in: view) ?? 0 }
+    package static func appliedTerm(in view: any StoreView) -> Term { number(termKey, in: view) ?? 0 }
+
+    private static func number(_ key: Bytes, in view: any StoreView) -> UInt64? {
+        var number: UInt64?
+        view.get(.meta, key.rawSpan) { value in
+            if let value { number = bigEndianNumber(value) }
+        }
+        return number
+    }
+}

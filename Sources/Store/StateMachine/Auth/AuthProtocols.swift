@@ -1,0 +1,33 @@
+// The services that authentication needs from the System modules: password hashes and signed tokens.
+
+import Primitives
+
+/// bcrypt reads no further than this many bytes of a password.
+package let passwordBytesMax = 72
+
+/// Makes and checks signed tokens (JWT), which can replace simple tokens.
+package protocol TokenSigner: Sendable {
+    /// False with only a public key, with which tokens can be checked but not created.
+    var canSign: Bool { get }
+
+    /// Creates a token with the user and the auth revision. It is valid from `unixTime` (in seconds) for the time that the signer
+    /// allows.
+    func sign(user: Bytes, authRevision: UInt64, unixTime: Int64) -> Bytes?
+
+    /// The identity in the token, if its algorithm, signature and expiry are valid.
+    func verify(_ token: Bytes, unixTime: Int64) -> Identity?
+}
+
+/// The user who makes a request, and the auth revision at which the user was authenticated. The header of a proposal contains it.
+package struct Identity: Equatable, Sendable {
+    package var user: Bytes
+    package var authRevision: UInt64
+
+    package init(user: Bytes, authRevision: UInt64) {
+        self.user = user
+        self.authRevision = authRevision
+    }
+
+    /// The caller of a request without credentials.
+    package static let anonymous = Identity(user: [], authRevision: 0)
+}

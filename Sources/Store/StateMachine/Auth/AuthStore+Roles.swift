@@ -1,0 +1,90 @@
+// Changing and listing roles and their permissions.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension AuthStore {
+    package func roleAdd(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+        guard !name.isEmpty else { throw EtcdError.roleEmpty }
+        let key = name.bytes
+        guard roles[key] == nil else { throw EtcdError.roleAlreadyExist }
+        storeRole(key, [], into: &batch)
+        commitRevision(into: &batch)
+    }
+
+    /// Deletes a role and removes it from all users, which counts as one change.
+    package func roleDelete(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+        let key = name.bytes
+        if isEnabled && key == AuthStore.root { throw EtcdError.invalidAuthManagement }
+        guard roles[key] != nil else { throw EtcdError.roleNotFound }
+        removeRole(key, from: &batch)
+        let holders = users.values.filter { $0.roles.contains(key) }
+        for user in holders.sorted(by: { precedes($0.name, $1.name) }) {
+            user.roles.removeAll { $0 == key }
+            store(user, into: &batch)
+        }
+        commitRevision(into: &batch)
+    }
+
+    /// The list is sorted only by key, so several ranges may start at the same key. If the first element at or after the granted
+    /// key has the same range, the grant replaces its type. Otherwise the grant is added.
+    package func roleGrantPermission(
+        name: AnyText, permission: Permission?, into batch: inout StoreBatch
+    ) throws(GRPCStatus) {
+        guard let permission else { throw EtcdError.permissionNotGiven }
+        if rules.checksGrantedRanges { try AuthStore.checkGrantedRange(permission) }
+        let key = name.bytes
+        guard var permissions = roles[key] else { throw EtcdError.roleNotFound }
+        let at = permissions.firstIndex { $0.key.rawSpan.compare(permission.key.rawSpan) >= 0 } ?? permissions.endIndex
+        if at < permissions.endIndex && permissions[at].key == permission.key
+            && permissions[at].rangeEnd == permission.rangeEnd
+        {
+            permissions[at].permType = permission.permType
+        } else {
+            let behind = permissions.firstIndex { $0.key.rawSpan.compare(permission.key.rawSpan) > 0 }
+            permissions.insert(permission, at: behind ?? permissions.endIndex)
+        }
+        storeRole(key, permissions, into: &batch)
+        forgetPermissions()
+        commitRevision(into: &batch)
+    }
+
+    /// A grant needs a key, and its range must not be inverted. The API checks this as well before it proposes anything.
+    package static func checkGrantedRange(_ permission: Permission) throws(GRPCStatus) {
+        guard grantsSomething(permission) else { throw EtcdError.invalidAuthManagement }
+    }
+
+    /// Old stores may contain grants on an empty key or an inverted range. They allow nothing, and recordings show that the same is
+    /// true in 3.5.1.
+    static func grantsSomething(_ permission: Permission) -> Bool {
+        guard !permission.key.isEmpty else { return false }
+        return permission.rangeEnd.isEmpty || permission.rangeEnd == [0] || precedes(permission.key, permission.rangeEnd)
+    }
+
+    package func roleRevokePermission(
+        name: AnyText, key: Bytes, rangeEnd: Bytes, into batch: inout StoreBatch
+    ) throws(GRPCStatus) {
+        let role = name.bytes
+        guard let permissions = roles[role] else { throw EtcdError.roleNotFound }
+        let rest = permissions.filter { $0.key != key || $0.rangeEnd != rangeEnd }
+        guard rest.count < permissions.count else { throw EtcdError.permissionNotGranted }
+        storeRole(role, rest, into: &batch)
+        forgetPermissions()
+        commitRevision(into: &batch)
+    }
+
+    /// The permissions of a role. The role root is shown with the permission for all keys.
+    package func rolePermissions(name: AnyText) throws(GRPCStatus) -> [Permission] {
+        let key = name.bytes
+        guard let permissions = roles[key] else { throw EtcdError.roleNotFound }
+        guard key == AuthStore.root else { return permissions }
+        var everything = Permission()
+        everything.permType = .readwrite
+        everything.rangeEnd = [0]
+        return [everything]
+    }
+
+    package func roleList() -> [AnyText] { AuthStore.sortedNames(roles.keys) }
+}

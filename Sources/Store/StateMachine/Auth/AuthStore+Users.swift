@@ -1,0 +1,85 @@
+// Changing and listing users. The order of the checks is etcd's, because it decides which error a client sees.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+extension AuthStore {
+    package func userAdd(
+        name: AnyText, password: AnyText, hashedPassword: AnyText, noPassword: Bool, into batch: inout StoreBatch
+    ) throws(GRPCStatus) {
+        guard !name.isEmpty else { throw EtcdError.userEmpty }
+        let key = name.bytes
+        guard users[key] == nil else { throw EtcdError.userAlreadyExist }
+        let hash = noPassword ? [] : try passwordHash(password, hashedPassword)
+        store(UserRecord(name: key, passwordHash: hash, roles: [], noPassword: noPassword), into: &batch)
+        commitRevision(into: &batch)
+    }
+
+    package func userDelete(name: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+        let key = name.bytes
+        if isEnabled && key == AuthStore.root { throw EtcdError.invalidAuthManagement }
+        guard users[key] != nil else { throw EtcdError.userNotFound }
+        removeUser(key, from: &batch)
+        tokens.invalidate(user: key)
+        commitRevision(into: &batch)
+    }
+
+    package func userChangePassword(
+        name: AnyText, password: AnyText, hashedPassword: AnyText, into batch: inout StoreBatch
+    ) throws(GRPCStatus) {
+        let key = name.bytes
+        guard let user = users[key] else { throw EtcdError.userNotFound }
+        if !user.noPassword { user.passwordHash = try passwordHash(password, hashedPassword) }
+        store(user, into: &batch)
+        tokens.invalidate(user: key)
+        commitRevision(into: &batch)
+    }
+
+    package func userGrantRole(user name: AnyText, role: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+        guard let user = users[name.bytes] else { throw EtcdError.userNotFound }
+        let roleKey = role.bytes
+        guard roleKey == AuthStore.root || roles[roleKey] != nil else { throw EtcdError.roleNotFound }
+        guard !user.roles.contains(roleKey) else { return }
+        user.roles.append(roleKey)
+        user.roles.sort(by: precedes)
+        store(user, into: &batch)
+        commitRevision(into: &batch)
+    }
+
+    package func userRevokeRole(user name: AnyText, role: AnyText, into batch: inout StoreBatch) throws(GRPCStatus) {
+        let key = name.bytes
+        let roleKey = role.bytes
+        if isEnabled && key == AuthStore.root && roleKey == AuthStore.root { throw EtcdError.invalidAuthManagement }
+        guard let user = users[key] else { throw EtcdError.userNotFound }
+        guard user.roles.contains(roleKey) else { throw EtcdError.roleNotGranted }
+        user.roles.removeAll { $0 == roleKey }
+        store(user, into: &batch)
+        commitRevision(into: &batch)
+    }
+
+    /// The names of a user's roles, sorted.
+    package func userRoles(name: AnyText) throws(GRPCStatus) -> [AnyText] {
+        guard let user = users[name.bytes] else { throw EtcdError.userNotFound }
+        return user.roles.map { AnyText($0) }
+    }
+
+    package func userList() -> [AnyText] { AuthStore.sortedNames(users.keys) }
+
+    /// Names in byte order.
+    static func sortedNames(_ names: some Sequence<Bytes>) -> [AnyText] {
+        names.sorted(by: precedes).map { AnyText($0) }
+    }
+
+    /// Members of 3.5 and later propose the hash as base64 text. Older ones propose the password, and every member hashes it with
+    /// its own salt.
+    private func passwordHash(_ password: AnyText, _ hashedPassword: AnyText) throws(GRPCStatus) -> Bytes {
+        if !password.isEmpty && hashedPassword.isEmpty {
+            // If a password cannot be hashed, nobody can log in as this user, on any member.
+            return hasher.hash(password.bytes) ?? []
+        }
+        guard let hash = Base64.decode(hashedPassword.bytes) else { throw EtcdError.noPasswordUser }
+        return hash
+    }
+}

@@ -1,0 +1,324 @@
+// Users, roles, permissions: who may do what (docs/spec/apply.md#users-and-permissions, docs/spec/requests.md#users).
+//
+// All of this is replicated: it changes only when a log entry is applied, with the same checks in the same order on every member,
+// and each change raises the auth revision. A proposal carries the revision at which it was checked, and is refused when that is
+// out of date. A request that was under way therefore cannot use a permission that has been taken away. The revision must be equal
+// on all members at every index; if one member refused a change that another accepted, their states would differ for good.
+//
+// Checks are cheap: a user's permissions are merged into two interval sets on first use, and kept until a change. One thread owns
+// the store.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+package final class AuthStore {
+    /// Rules in which releases differ for the same log entry. All members of a cluster must use the same ones.
+    package struct Rules: Sendable {
+        /// Whether to refuse grants on an empty key or an inverted range (3.4.25, 3.5.8 and later).
+        package var checksGrantedRanges = true
+        /// Whether to check nested transactions, with the full rule for puts (3.4.44, 3.5.30, 3.6.11 and later).
+        package var checksNestedTransactions = true
+
+        package init() {}
+
+        package static let current = Rules()
+        /// The rules of 3.4.23 and 3.5.1, for clusters that still have such members.
+        package static let before3530: Rules = {
+            var rules = Rules()
+            rules.checksGrantedRanges = false
+            rules.checksNestedTransactions = false
+            return rules
+        }()
+    }
+
+    package enum Access: Sendable { case read, write }
+
+    final class UserRecord {
+        let name: Bytes
+        var passwordHash: Bytes
+        /// The names of the roles, sorted.
+        var roles: [Bytes]
+        var noPassword: Bool
+        /// Computed when needed, and removed after each change that may affect it.
+        var permissions: (read: KeyIntervalSet, write: KeyIntervalSet)?
+
+        init(name: Bytes, passwordHash: Bytes, roles: [Bytes], noPassword: Bool) {
+            self.name = name
+            self.passwordHash = passwordHash
+            self.roles = roles
+            self.noPassword = noPassword
+        }
+
+        var isRoot: Bool { roles.contains(AuthStore.root) }
+    }
+
+    static let root = Bytes("root".utf8)
+    private static let enabledKey = Bytes("authEnabled".utf8)
+    private static let revisionKey = Bytes("authRevision".utf8)
+
+    package let rules: Rules
+    package internal(set) var isEnabled = false
+    package private(set) var revision: UInt64 = 1
+    package var tokens: SimpleTokens
+
+    /// Hashes the passwords in entries that contain them in clear text.
+    let hasher: any PasswordHasher
+    /// Creates signed tokens; nil for simple ones.
+    let signer: (any TokenSigner)?
+    var users: [Bytes: UserRecord] = [:]
+    var roles: [Bytes: [Permission]] = [:]
+    /// The user of the last check. Many requests in a row have the same user, and this avoids a lookup.
+    private var lastUser: UserRecord?
+
+    package init(
+        hasher: any PasswordHasher, signer: (any TokenSigner)? = nil, rules: Rules = .current,
+        tokens: SimpleTokens = SimpleTokens()
+    ) {
+        self.hasher = hasher
+        self.signer = signer
+        self.rules = rules
+        self.tokens = tokens
+    }
+
+    // MARK: on and off
+
+    package func enable(into batch: inout StoreBatch) throws(GRPCStatus) {
+        guard !isEnabled else { return }
+        guard let user = users[AuthStore.root] else { throw EtcdError.rootUserNotExist }
+        guard user.isRoot else { throw EtcdError.rootRoleNotExist }
+        isEnabled = true
+        forgetPermissions()
+        batch.put(.auth, AuthStore.enabledKey, [1])
+    }
+
+    package func disable(into batch: inout StoreBatch) {
+        guard isEnabled else { return }
+        isEnabled = false
+        tokens.removeAll()
+        batch.put(.auth, AuthStore.enabledKey, [0])
+        commitRevision(into: &batch)
+    }
+
+    // MARK: checks
+
+    /// Throws unless `identity` may access these keys. Clients can observe the order of the checks
+    /// (docs/spec/apply.md#users-and-permissions).
+    package func check(
+        _ identity: Identity, _ access: Access, key: RawSpan, rangeEnd: RawSpan
+    ) throws(GRPCStatus) {
+        guard let allowed = try restriction(identity, access) else { return }
+        guard allowed.contains(key: key, rangeEnd: rangeEnd) else { throw EtcdError.permissionDenied }
+    }
+
+    package func check(_ identity: Identity, _ access: Access, key: Bytes, rangeEnd: Bytes = []) throws(GRPCStatus) {
+        try check(identity, access, key: key.rawSpan, rangeEnd: rangeEnd.rawSpan)
+    }
+
+    /// The only keys that `identity` may access; nil for root, and while authentication is off.
+    @inline(__always)
+    package func restriction(_ identity: Identity, _ access: Access) throws(GRPCStatus) -> KeyIntervalSet? {
+        guard isEnabled else { return nil }
+        let user = try validUser(identity)
+        guard !user.isRoot else { return nil }
+        return access == .read ? permissions(of: user).read : permissions(of: user).write
+    }
+
+    /// The keys that `check` lets somebody read while authentication is on; nil when it does not know them as a user.
+    package func readableKeys(_ identity: Identity) -> KeyIntervalSet? {
+        // Who needs the reason asks `check`.
+        guard let user = try? validUser(identity) else { return nil }
+        if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
+        return permissions(of: user).read
+    }
+
+    package func allowsEverything(_ identity: Identity, _ access: Access) -> Bool {
+        do throws(GRPCStatus) { try check(identity, access, key: [0], rangeEnd: [0]) } catch { return false }
+        return true
+    }
+
+    /// Throws unless the user exists, whatever their roles are.
+    package func checkUser(_ identity: Identity) throws(GRPCStatus) {
+        guard isEnabled else { return }
+        _ = try validUser(identity)
+    }
+
+    /// Throws unless the user has the role root. Does not check the auth revision.
+    package func checkAdmin(_ identity: Identity) throws(GRPCStatus) {
+        guard isEnabled else { return }
+        guard !identity.user.isEmpty else { throw EtcdError.userEmpty }
+        guard let user = users[identity.user] else { throw EtcdError.userNotFound }
+        guard user.isRoot else { throw EtcdError.permissionDenied }
+    }
+
+    /// Only root and the user themselves may see a user.
+    package func checkUserGet(_ identity: Identity, name: AnyText) throws(GRPCStatus) {
+        guard isEnabled, identity.user.isEmpty || identity.user != name.bytes else { return }
+        try checkAdmin(identity)
+    }
+
+    /// Only root and users with the role may see a role.
+    package func checkRoleGet(_ identity: Identity, role: AnyText) throws(GRPCStatus) {
+        guard isEnabled else { return }
+        if let user = users[identity.user], user.roles.contains(role.bytes) { return }
+        try checkAdmin(identity)
+    }
+
+    private func validUser(_ identity: Identity) throws(GRPCStatus) -> UserRecord {
+        guard identity.authRevision != 0 else { throw EtcdError.userEmpty }
+        guard identity.authRevision >= revision else { throw EtcdError.authOldRevision }
+        if let lastUser, lastUser.name == identity.user { return lastUser }
+        guard let user = users[identity.user] else { throw EtcdError.permissionDenied }
+        lastUser = user
+        return user
+    }
+
+    private func permissions(of user: UserRecord) -> (read: KeyIntervalSet, write: KeyIntervalSet) {
+        if let known = user.permissions { return known }
+        var read: [KeyInterval] = []
+        var write: [KeyInterval] = []
+        for role in user.roles {
+            for permission in roles[role] ?? [] where AuthStore.grantsSomething(permission) {
+                let interval = KeyInterval(key: permission.key, rangeEnd: permission.rangeEnd)
+                if permission.permType != .write { read.append(interval) }
+                if permission.permType != .read { write.append(interval) }
+            }
+        }
+        let merged = (read: KeyIntervalSet(read), write: KeyIntervalSet(write))
+        user.permissions = merged
+        return merged
+    }
+
+    // MARK: authenticating
+
+    /// What is needed to check a password. The check takes long and belongs on another thread. Afterwards the proposer compares
+    /// `authRevision` with the store's, and starts again when it has changed.
+    package struct PasswordCheck: Sendable {
+        /// For an unknown user, this hash matches no password. So both cases take the same time.
+        package var hash: Bytes
+        package var authRevision: UInt64
+    }
+
+    private static let hashOfNobody = Bytes("$2a$10$CwTycUXWue0Thq9StjUM0uJ8H7E7hV8uQ9vYlqm4nD1mZy7wqkM7S".utf8)
+
+    package func passwordCheck(for name: AnyText) throws(GRPCStatus) -> PasswordCheck {
+        guard isEnabled else { throw EtcdError.authNotEnabled }
+        guard let user = users[name.bytes] else {
+            return PasswordCheck(hash: AuthStore.hashOfNobody, authRevision: revision)
+        }
+        guard !user.noPassword else { throw EtcdError.noPasswordUser }
+        return PasswordCheck(hash: user.passwordHash, authRevision: revision)
+    }
+
+    /// Applies an authentication, whose password the proposer has checked. A simple token becomes valid on every member. A signed
+    /// token is only created where the client waits (`isAwaited`), because members need not remember it.
+    package func authenticate(
+        name: AnyText, tokenPrefix: String, index: LogIndex, isAwaited: Bool, clock: ApplyClock
+    ) throws(GRPCStatus) -> String {
+        guard isEnabled else { throw EtcdError.authNotEnabled }
+        guard let user = users[name.bytes] else { throw EtcdError.authFailed }
+        guard !user.noPassword else { throw EtcdError.noPasswordUser }
+        guard let signer else {
+            let token = "\(tokenPrefix).\(index)"
+            tokens.assign(Bytes(token.utf8), to: user.name, now: clock.now)
+            return token
+        }
+        guard isAwaited else { return "" }
+        guard let token = signer.sign(user: user.name, authRevision: revision, unixTime: clock.unixTime) else {
+            throw EtcdError.verifyOnlyKey
+        }
+        return String(decoding: token, as: UTF8.self)
+    }
+
+    /// The user who presents this token; nil when it is unknown. A simple token counts as of the current auth revision. A token
+    /// that names an index not applied yet may still become valid: see `SimpleTokens.index`.
+    package func identify(token: Bytes, clock: ApplyClock) -> Identity? {
+        if let signer { return signer.verify(token, unixTime: clock.unixTime) }
+        return tokens.user(of: token, now: clock.now).map { Identity(user: $0, authRevision: revision) }
+    }
+
+    // MARK: persistence
+
+    package func restore(_ view: any StoreView) throws(RestoreError) {
+        users.removeAll()
+        roles.removeAll()
+        tokens.removeAll()
+        lastUser = nil
+        isEnabled = false
+        revision = 1
+        view.get(.auth, AuthStore.enabledKey.rawSpan) { value in
+            if let value { isEnabled = value.byteCount == 1 && value[byte: 0] == 1 }
+        }
+        view.get(.auth, AuthStore.revisionKey.rawSpan) { value in
+            if let value, let stored = bigEndianNumber(value) { revision = stored }
+        }
+        var failure: RestoreError?
+        view.scan(.authUsers, from: [], to: nil) { _, value in
+            guard let user = try? User(decoding: value) else {
+                failure = .badRecord(.authUsers, Bytes(value))
+                return false
+            }
+            users[user.name] = UserRecord(
+                name: user.name, passwordHash: user.password, roles: user.roles.map(\.bytes),
+                noPassword: user.options?.noPassword ?? false)
+            return true
+        }
+        view.scan(.authRoles, from: [], to: nil) { _, value in
+            guard let role = try? Role(decoding: value) else {
+                failure = .badRecord(.authRoles, Bytes(value))
+                return false
+            }
+            roles[role.name] = role.keyPermission
+            return true
+        }
+        if let failure { throw failure }
+    }
+
+    /// Records the first revision in a new store.
+    package func initialise(into batch: inout StoreBatch) {
+        batch.put(.auth, AuthStore.revisionKey, bigEndian(revision))
+    }
+
+    func store(_ user: UserRecord, into batch: inout StoreBatch) {
+        users[user.name] = user
+        user.permissions = nil
+        var message = User()
+        message.name = user.name
+        message.password = user.passwordHash
+        message.roles = user.roles.map { AnyText($0) }
+        // This is always written, even when it is empty, because some releases crash without it when the password is changed.
+        var options = UserAddOptions()
+        options.noPassword = user.noPassword
+        message.options = options
+        batch.put(.authUsers, user.name, message.encoded())
+    }
+
+    func removeUser(_ name: Bytes, from batch: inout StoreBatch) {
+        users.removeValue(forKey: name)
+        lastUser = nil
+        batch.delete(.authUsers, name)
+    }
+
+    func storeRole(_ name: Bytes, _ permissions: [Permission], into batch: inout StoreBatch) {
+        roles[name] = permissions
+        var message = Role()
+        message.name = name
+        message.keyPermission = permissions
+        batch.put(.authRoles, name, message.encoded())
+    }
+
+    func removeRole(_ name: Bytes, from batch: inout StoreBatch) {
+        roles.removeValue(forKey: name)
+        batch.delete(.authRoles, name)
+    }
+
+    func forgetPermissions() {
+        for user in users.values { user.permissions = nil }
+    }
+
+    func commitRevision(into batch: inout StoreBatch) {
+        revision += 1
+        batch.put(.auth, AuthStore.revisionKey, bigEndian(revision))
+    }
+}

@@ -1,0 +1,90 @@
+// Deadlines of things that are usually renewed before they expire: leases, tokens, checkpoints.
+//
+// This is a *lazy* binary heap of (time, slot, generation). Renewing changes only the deadline stored with the thing itself. The
+// heap notices when the old deadline comes up, and the owner then pushes the entry again. A renewal therefore costs no heap
+// operation, and the heap holds one entry for each thing, however often it is renewed. An entry whose generation no longer matches
+// its slot belongs to something that is gone, and is dropped.
+
+import Primitives
+
+/// Monotonic time in nanoseconds. Only differences mean anything.
+package typealias Nanoseconds = Int64
+
+extension Nanoseconds {
+    package static let second: Nanoseconds = 1_000_000_000
+    package static let millisecond: Nanoseconds = 1_000_000
+
+    /// Later than any time with which it will be compared.
+    package static let distantFuture = Nanoseconds.max
+
+    /// Adds seconds to this time, up to `distantFuture`.
+    package func adding(seconds: Int64) -> Nanoseconds {
+        let (product, tooLong) = seconds.multipliedReportingOverflow(by: .second)
+        if tooLong { return .distantFuture }
+        return adding(product)
+    }
+
+    package func adding(_ duration: Nanoseconds) -> Nanoseconds {
+        let (sum, tooLate) = addingReportingOverflow(duration)
+        return tooLate ? .distantFuture : sum
+    }
+}
+
+/// The time of a turn, as read by the shell.
+package struct ApplyClock: Equatable, Sendable {
+    package var now: Nanoseconds
+    /// Seconds since 1970, for use outside the process.
+    package var unixTime: Int64
+
+    package init(now: Nanoseconds = 0, unixTime: Int64 = 0) {
+        self.now = now
+        self.unixTime = unixTime
+    }
+}
+
+struct ExpiryQueue {
+    struct Entry {
+        var time: Nanoseconds
+        var slot: UInt32
+        var generation: UInt32
+    }
+
+    private var heap = PagedList<Entry>()
+
+    var count: Int { heap.count }
+
+    mutating func removeAll() { heap = PagedList() }
+
+    mutating func push(_ entry: Entry) {
+        heap.append(entry)
+        var child = heap.count - 1
+        while child > 0 {
+            let parent = (child - 1) / 2
+            guard heap[child].time < heap[parent].time else { break }
+            heap.swapAt(child, parent)
+            child = parent
+        }
+    }
+
+    /// Removes and returns the earliest entry if it is due.
+    mutating func popDue(_ now: Nanoseconds) -> Entry? {
+        guard let first = heap.first, first.time <= now, let last = heap.popLast() else { return nil }
+        if !heap.isEmpty {
+            heap[0] = last
+            sink(0)
+        }
+        return first
+    }
+
+    private mutating func sink(_ start: Int) {
+        var parent = start
+        while true {
+            var child = 2 * parent + 1
+            guard child < heap.count else { return }
+            if child + 1 < heap.count && heap[child + 1].time < heap[child].time { child += 1 }
+            guard heap[child].time < heap[parent].time else { return }
+            heap.swapAt(child, parent)
+            parent = child
+        }
+    }
+}

@@ -1,0 +1,62 @@
+// How a new leader takes over the leases. Each starts again, and those that would end together are spread out, for which they have to be
+// in the order of their ends. With a million leases that takes longer than an election timeout, so it is done in slices:
+//
+//     promote | list, list, ... into a heap | take the earliest, give it its deadline, ... | finished
+//
+// Until a lease has had its turn it does not expire, and its time is counted from the promotion (`Leadership`). Spreading only ever adds
+// to that, so no client is told of more time than it gets.
+
+import Primitives
+
+/// A time during which this member leads. Deadlines from earlier ones are void without anybody having to erase them.
+struct Leadership: Sendable {
+    let number: UInt32
+    /// From when the time of a lease counts that was there before.
+    let start: Nanoseconds
+
+    func hasScheduled(_ record: Lessor.Record) -> Bool { record.leadership == number }
+
+    func deadline(of record: Lessor.Record) -> Nanoseconds {
+        hasScheduled(record) ? record.deadline : start.adding(seconds: record.remainingTTL > 0 ? record.remainingTTL : record.ttl)
+    }
+}
+
+struct LeaseTakeover {
+    /// How many leases one step lists or schedules. In a heap of a million each takes a microsecond or two.
+    static let stepLeases = 256
+
+    private var unlisted: Range<Int>
+    private var listed = ExpiryQueue()
+    /// The last deadlines that were given, as many as may fall into one second.
+    private var recent = Deque<Nanoseconds>()
+
+    init(slots: Int) { unlisted = 0..<slots }
+
+    var isFinished: Bool { unlisted.isEmpty && listed.count == 0 }
+
+    /// Returns the next leases to schedule. Those that were renewed, revoked or granted since the promotion are left out.
+    mutating func step(_ records: PagedList<Lessor.Record>, _ leadership: Leadership) -> [(slot: UInt32, deadline: Nanoseconds)] {
+        func isWaiting(_ slot: Int) -> Bool { records[slot].isLive && !leadership.hasScheduled(records[slot]) }
+
+        for slot in unlisted.prefix(Self.stepLeases) where isWaiting(slot) {
+            let record = records[slot]
+            listed.push(ExpiryQueue.Entry(time: leadership.deadline(of: record), slot: UInt32(slot), generation: record.generation))
+        }
+        unlisted = unlisted.dropFirst(Self.stepLeases)
+        guard unlisted.isEmpty else { return [] }
+        var next: [(slot: UInt32, deadline: Nanoseconds)] = []
+        for _ in 0..<Self.stepLeases {
+            guard let earliest = listed.popDue(.distantFuture) else { break }
+            if isWaiting(Int(earliest.slot)) { next.append((earliest.slot, spread(earliest.time))) }
+        }
+        return next
+    }
+
+    /// Of any `expirationsPerSecondMax + 1` leases in a row, the last ends at least a second after the first. Revoking a hundred thousand
+    /// leases at once would stall a cluster that has just lost its leader.
+    private mutating func spread(_ wanted: Nanoseconds) -> Nanoseconds {
+        let deadline = recent.count < Lessor.expirationsPerSecondMax ? wanted : max(wanted, recent.removeFirst().adding(.second))
+        recent.append(deadline)
+        return deadline
+    }
+}

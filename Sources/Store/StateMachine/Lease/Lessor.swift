@@ -1,0 +1,385 @@
+// Leases. The keys attached to a lease are deleted unless somebody keeps renewing it.
+//
+// Little is replicated: grants, revocations, the attachment of keys (through puts), and now and then a checkpoint of the remaining
+// time. Only the leader knows when a lease expires. It keeps the deadlines in memory, renews them when a client calls, and proposes
+// a revocation when one has passed. On followers leases never expire by themselves.
+//
+//                 promote(now)                      takeExpired -> revoke proposed
+//     follower ------------------> leader: deadline ------------------------------> revoke applied: gone
+//              <------------------         ^      |
+//                    demote                +------+ renew: deadline := now + TTL; a dictionary look-up and a store
+//
+// Costs: a grant takes O(log n), a renewal O(1) (the heap is lazy, see ExpiryQueue), an expired lease O(log n). Leases that are not
+// due cost nothing per tick. A lease takes about 100 bytes beside its keys. A change of the leader costs nothing at once; the new one
+// goes through its leases in slices (`LeaseTakeover`).
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+
+package struct Lessor {
+    /// The settings that are fixed when a member starts.
+    package struct Settings: Sendable {
+        /// The shortest time to live, in seconds. Shorter requests are raised to it; see `minimumTTL`.
+        package var minimumTTL: Int64 = 2
+        /// Added to every lease when this member becomes the leader, so that no lease expires because of an election.
+        package var electionTimeout: Nanoseconds = .second
+        /// Whether to replicate the remaining time, so that long leases do not start again with each new leader.
+        package var checkpoints = false
+        /// Whether checkpoints are also written to the store (with cluster version 3.6 and later, or by option).
+        package var persistCheckpoints = false
+
+        package init() {}
+
+        /// The shortest time to live that a member grants. It is 1.5 election timeouts, rounded up to seconds.
+        package static func minimumTTL(electionTicks: Int, heartbeat: Nanoseconds) -> Int64 {
+            let minimum = Nanoseconds(3 * electionTicks / 2) * heartbeat
+            return (minimum + .second - 1) / .second
+        }
+    }
+
+    package enum Renewal: Equatable, Sendable {
+        /// The lease was renewed, and the answer contains the granted time to live. With `clearCheckpoint`, a checkpoint with the
+        /// remaining time 0 must be proposed, because the replicated one is no longer valid.
+        case renewed(ttl: Int64, clearCheckpoint: Bool)
+        /// The lease has expired and is being revoked. Answer "unknown" once that was applied.
+        case expiring
+        case unknown
+        /// Only the leader knows when leases end.
+        case notLeader
+    }
+
+    package static let ttlMax: Int64 = 9_000_000_000
+    /// At most this many leases are handed out for revocation in one `expiryInterval`.
+    package static let expiredPerIntervalMax = 500
+    package static let expiryInterval: Nanoseconds = 500 * .millisecond
+    /// If a revocation was not applied within this time, it is proposed again.
+    package static let revokeRetry: Nanoseconds = 3 * .second
+    package static let checkpointInterval: Nanoseconds = 300 * .second
+    package static let checkpointBatchMax = 1000
+    /// After a promotion at most this many leases may end within any second.
+    package static let expirationsPerSecondMax = 750
+
+    /// How many outdated entries of a queue one call passes. Leases that were granted together come up together, renewed or not.
+    static let passedMax = 512
+
+    struct Record: Sendable {
+        var id: Int64
+        var ttl: Int64
+        /// The remaining seconds at the last checkpoint; 0 for the full time to live.
+        var remainingTTL: Int64
+        /// This and `isCheckpointScheduled` are valid only during the leadership with the number `leadership`.
+        var deadline = Nanoseconds.distantFuture
+        var leadership: UInt32 = 0
+        /// The number of leases that have used this slot, which identifies outdated queue entries.
+        var generation: UInt32
+        var isLive: Bool
+        /// Whether the lease has its single entry in `checkpointTimes`.
+        var isCheckpointScheduled = false
+        var keys = SortedKeys()
+
+        /// Nil when it is too late.
+        fileprivate mutating func renew(now: Nanoseconds) -> (ttl: Int64, hadCheckpoint: Bool)? {
+            guard deadline > now else { return nil }
+            // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
+            defer { remainingTTL = 0 }
+            deadline = now.adding(seconds: ttl)
+            return (ttl, remainingTTL > 0)
+        }
+    }
+
+    /// The numbers since the start, for metrics.
+    package struct Counts: Sendable {
+        package var granted: UInt64 = 0
+        package var revoked: UInt64 = 0
+        package var renewed: UInt64 = 0
+        /// The number of leases granted, by the power of two that their time to live does not exceed: 1, 2, 4... seconds. The last
+        /// one counts all above.
+        package var timesToLive = [UInt64](repeating: 0, count: 25)
+        package var timesToLiveSum: UInt64 = 0
+
+        mutating func granted(ttl: Int64) {
+            granted += 1
+            let bucket = ttl <= 1 ? 0 : 64 - (ttl - 1).leadingZeroBitCount
+            timesToLive[min(bucket, timesToLive.count - 1)] += 1
+            timesToLiveSum &+= UInt64(clamping: ttl)
+        }
+    }
+
+    package private(set) var counts = Counts()
+    package let settings: Settings
+    package var isLeader: Bool { leadership != nil }
+    /// Whether `takeExpired` has left work for its next call, which should then follow soon.
+    package var isBehind: Bool { takeover != nil || hasMoreToPass }
+
+    private var leadership: Leadership?
+    private var leaderships: UInt32 = 0
+    private var takeover: LeaseTakeover?
+    private var slots = GrowingTable<Int64, UInt32>()
+    private var records = PagedList<Record>()
+    private var free = PagedList<UInt32>()
+    /// The lease of each key that has one. The records contain the same keys.
+    private var leaseOfKey = GrowingTable<Bytes, Int64>()
+    /// On the leader, one valid entry for each lease, which is not later than its end or the next attempt to revoke it.
+    private var deadlines = ExpiryQueue()
+    private var checkpointTimes = ExpiryQueue()
+    private var intervalStart: Nanoseconds = .min
+    private var takenInInterval = 0
+    private var hasMoreToPass = false
+
+    package init(_ settings: Settings) { self.settings = settings }
+
+    // MARK: replicated changes
+
+    /// Grants a lease and returns its real time to live. docs/spec/apply.md#leases describes the order of the checks.
+    package mutating func grant(
+        _ id: LeaseID, ttl: Int64, now: Nanoseconds, into batch: inout StoreBatch
+    ) throws(GRPCStatus) -> Int64 {
+        guard id != .none else { throw EtcdError.leaseNotFound }
+        guard ttl <= Lessor.ttlMax else { throw EtcdError.leaseTTLTooLarge }
+        guard slots[id.rawValue] == nil else { throw EtcdError.leaseExists }
+        let effective = max(ttl, settings.minimumTTL)
+        counts.granted(ttl: effective)
+        let slot = insert(id.rawValue, ttl: effective, remainingTTL: 0)
+        if isLeader { schedule(slot, until: now.adding(seconds: effective), now: now) }
+        persist(slot, into: &batch)
+        return effective
+    }
+
+    /// Removes the lease. The caller must first delete `keys(of:)` in the same transaction.
+    package mutating func remove(_ id: LeaseID, into batch: inout StoreBatch) {
+        guard let slot = slots.remove(id.rawValue) else { return }
+        counts.revoked += 1
+        let i = Int(slot)
+        invariant(records[i].keys.isEmpty, "lease \(id) still has \(records[i].keys.count) keys")
+        records[i].isLive = false
+        records[i].generation &+= 1
+        free.append(slot)
+        batch.delete(.lease, Lessor.storeKey(id))
+    }
+
+    /// The keys that are deleted together with the lease. Their order decides their sub-revisions.
+    package func keys(of id: LeaseID) -> SortedKeys? {
+        slots[id.rawValue].map { records[Int($0)].keys }
+    }
+
+    /// Called when a key was written with this lease (`none` for no lease) or deleted. The key leaves its former lease.
+    package mutating func setLease(of key: RawSpan, to id: LeaseID) {
+        // In a store whose keys use no leases, this costs nothing.
+        if id == .none && leaseOfKey.isEmpty { return }
+        let owned = Bytes(key)
+        let previous = id == .none ? leaseOfKey.remove(owned) : leaseOfKey.set(owned, id.rawValue)
+        guard previous != id.rawValue else { return }
+        if let previous, let slot = slots[previous] { records[Int(slot)].keys.remove(owned) }
+        if id != .none, let slot = slots[id.rawValue] { records[Int(slot)].keys.insert(owned) }
+    }
+
+    /// All keys that have a lease, in byte order.
+    var keysWithLeases: [(key: Bytes, lease: Int64)] {
+        leaseOfKey.entries.map { ($0.key, $0.value) }.sorted { precedes($0.key, $1.key) }
+    }
+
+    /// Whether any key has a lease.
+    package var hasKeys: Bool { !leaseOfKey.isEmpty }
+
+    package func lease(of key: Bytes) -> LeaseID { leaseOfKey[key].map(LeaseID.init) ?? .none }
+
+    /// Takes over the remaining time that a leader has written to the log. Unknown leases are ignored.
+    package mutating func checkpoint(
+        _ id: LeaseID, remainingTTL: Int64, now: Nanoseconds, into batch: inout StoreBatch
+    ) {
+        guard let slot = slots[id.rawValue] else { return }
+        let i = Int(slot)
+        records[i].remainingTTL = remainingTTL
+        if settings.persistCheckpoints { persist(slot, into: &batch) }
+        if leadership?.hasScheduled(records[i]) == true { scheduleCheckpoint(slot, now: now) }
+    }
+
+    // MARK: queries
+
+    package var count: Int { slots.count }
+
+    package func contains(_ id: LeaseID) -> Bool { slots[id.rawValue] != nil }
+
+    /// The granted time to live, and the remaining seconds, which are nil unless this member is the leader.
+    package func timeToLive(_ id: LeaseID, now: Nanoseconds) -> (granted: Int64, remaining: Int64?)? {
+        guard let slot = slots[id.rawValue] else { return nil }
+        let record = records[Int(slot)]
+        guard let leadership else { return (record.ttl, nil) }
+        return (record.ttl, max(0, leadership.deadline(of: record) - now) / .second)
+    }
+
+    package var listing: LeaseListing { LeaseListing(records: records, leadership: leadership) }
+
+    // MARK: the leader's clock
+
+    /// Renews a lease for a client. This is not replicated.
+    package mutating func renew(_ id: LeaseID, now: Nanoseconds, isCounted: Bool = true) -> Renewal {
+        guard isLeader else { return .notLeader }
+        guard let slot = slots[id.rawValue] else { return .unknown }
+        let i = Int(slot)
+        // Nobody can have proposed to revoke a lease that is not taken over yet.
+        if records[i].leadership != leaderships { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
+        guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
+        if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
+        if isCounted { counts.renewed += 1 }
+        return .renewed(ttl: ttl, clearCheckpoint: settings.checkpoints && hadCheckpoint)
+    }
+
+    /// Called when this member has become the leader and has applied the first entry of its term. Every lease starts again with its
+    /// remaining or full time plus an election timeout. Leases that would end together are spread out.
+    package mutating func promote(now: Nanoseconds) {
+        demote()
+        leaderships += 1
+        leadership = Leadership(number: leaderships, start: now.adding(settings.electionTimeout))
+        takeover = LeaseTakeover(slots: records.count)
+        takenInInterval = 0
+        intervalStart = .min
+        goOnTakingOver(now: now)
+    }
+
+    /// Does a fraction of a millisecond of work. Only leases that were taken over expire.
+    private mutating func goOnTakingOver(now: Nanoseconds) {
+        guard let leadership, var going = takeover.take() else { return }
+        for (slot, deadline) in going.step(records, leadership) { schedule(slot, until: deadline, now: now) }
+        if !going.isFinished { takeover = going }
+    }
+
+    /// Called when this member is no longer the leader. Nothing expires here any more.
+    package mutating func demote() {
+        (leadership, takeover, hasMoreToPass) = (nil, nil, false)
+        deadlines.removeAll()
+        checkpointTimes.removeAll()
+    }
+
+    /// Returns up to `max` leases to revoke now. A lease that is not removed is returned again after `revokeRetry`. The rate is
+    /// limited across all calls.
+    package mutating func takeExpired(now: Nanoseconds, max: Int) -> [LeaseID] {
+        guard isLeader, max > 0 else { return [] }
+        goOnTakingOver(now: now)
+        if intervalStart == .min || now - intervalStart >= Lessor.expiryInterval {
+            intervalStart = now
+            takenInInterval = 0
+        }
+        var expired: [LeaseID] = []
+        var popped = 0
+        hasMoreToPass = false
+        while expired.count < max, takenInInterval < Lessor.expiredPerIntervalMax {
+            hasMoreToPass = popped - expired.count == Lessor.passedMax
+            guard !hasMoreToPass, let due = deadlines.popDue(now) else { break }
+            popped += 1
+            let i = Int(due.slot)
+            guard records[i].isLive, records[i].generation == due.generation else { continue }
+            if records[i].deadline > now {
+                deadlines.push(entry(due.slot, at: records[i].deadline))
+                continue
+            }
+            deadlines.push(entry(due.slot, at: now.adding(Lessor.revokeRetry)))
+            expired.append(LeaseID(records[i].id))
+            takenInInterval += 1
+        }
+        return expired
+    }
+
+    /// Returns the leases whose remaining time should be written to the log now, as (id, seconds).
+    package mutating func takeCheckpoints(now: Nanoseconds) -> [(id: LeaseID, remainingTTL: Int64)] {
+        guard isLeader, settings.checkpoints else { return [] }
+        var due: [(id: LeaseID, remainingTTL: Int64)] = []
+        var popped = 0
+        while due.count < Lessor.checkpointBatchMax, popped - due.count < Lessor.passedMax, let entry = checkpointTimes.popDue(now) {
+            popped += 1
+            let i = Int(entry.slot)
+            guard records[i].isLive, records[i].generation == entry.generation else { continue }
+            records[i].isCheckpointScheduled = false
+            let left = records[i].deadline - now
+            guard left > 0 else { continue }
+            let seconds = left / .second + (left % .second > 0 ? 1 : 0)
+            scheduleCheckpoint(entry.slot, now: now)
+            if seconds < records[i].ttl { due.append((LeaseID(records[i].id), seconds)) }
+        }
+        return due
+    }
+
+    // MARK: restart
+
+    /// Loads the leases from a store, as a follower. `setLease` then adds their keys.
+    package mutating func restore(_ view: any StoreView) throws(RestoreError) {
+        self = Lessor(settings)
+        var failure: RestoreError?
+        view.scan(.lease, from: [], to: nil) { _, value in
+            guard let stored = try? LeasePB.Lease(decoding: value) else {
+                failure = .badRecord(.lease, Bytes(value))
+                return false
+            }
+            let ttl = max(stored.ttl, settings.minimumTTL)
+            _ = insert(stored.id, ttl: ttl, remainingTTL: stored.remainingTTL)
+            return true
+        }
+        if let failure { throw failure }
+    }
+
+    // MARK: private
+
+    private mutating func insert(_ id: Int64, ttl: Int64, remainingTTL: Int64) -> UInt32 {
+        let slot: UInt32
+        if let reused = free.popLast() {
+            slot = reused
+            let generation = records[Int(reused)].generation
+            records[Int(reused)] = Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: generation, isLive: true)
+        } else {
+            slot = UInt32(records.count)
+            records.append(Record(id: id, ttl: ttl, remainingTTL: remainingTTL, generation: 0, isLive: true))
+        }
+        slots.set(id, slot)
+        return slot
+    }
+
+    private func entry(_ slot: UInt32, at time: Nanoseconds) -> ExpiryQueue.Entry {
+        ExpiryQueue.Entry(time: time, slot: slot, generation: records[Int(slot)].generation)
+    }
+
+    /// Gives a lease its first deadline of this leadership.
+    private mutating func schedule(_ slot: UInt32, until deadline: Nanoseconds, now: Nanoseconds) {
+        let i = Int(slot)
+        records[i].deadline = deadline
+        records[i].leadership = leaderships
+        records[i].isCheckpointScheduled = false
+        deadlines.push(entry(slot, at: deadline))
+        scheduleCheckpoint(slot, now: now)
+    }
+
+    /// A lease that ends before the next interval needs no checkpoint.
+    private mutating func scheduleCheckpoint(_ slot: UInt32, now: Nanoseconds) {
+        let i = Int(slot)
+        guard settings.checkpoints, !records[i].isCheckpointScheduled,
+            records[i].deadline.adding(-now) > Lessor.checkpointInterval
+        else { return }
+        records[i].isCheckpointScheduled = true
+        checkpointTimes.push(entry(slot, at: now.adding(Lessor.checkpointInterval)))
+    }
+
+    private func persist(_ slot: UInt32, into batch: inout StoreBatch) {
+        let record = records[Int(slot)]
+        var message = LeasePB.Lease()
+        message.id = record.id
+        message.ttl = record.ttl
+        message.remainingTTL = settings.persistCheckpoints ? record.remainingTTL : 0
+        batch.put(.lease, Lessor.storeKey(LeaseID(record.id)), message.encoded())
+    }
+
+    static func storeKey(_ id: LeaseID) -> Bytes { bigEndian(UInt64(bitPattern: id.rawValue)) }
+}
+
+/// Eight bytes, most significant first, as numbers stand in the store.
+package func bigEndian(_ number: UInt64) -> Bytes {
+    [56, 48, 40, 32, 24, 16, 8, 0].map { UInt8(truncatingIfNeeded: number >> UInt64($0)) }
+}
+
+/// The number in eight bytes; nil for another length.
+package func bigEndianNumber(_ bytes: RawSpan) -> UInt64? {
+    guard bytes.byteCount == 8 else { return nil }
+    var number: UInt64 = 0
+    for i in 0..<8 { number = number << 8 | UInt64(bytes[byte: i]) }
+    return number
+}

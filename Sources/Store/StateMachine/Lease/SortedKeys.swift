@@ -1,0 +1,58 @@
+// The keys of a lease, in byte order. That is the order in which they are deleted and listed, and it makes the check of a user's rights,
+// which comes with every renewal and every put, independent of their number.
+//
+//     parts   | a b d | e g | k l m n |        short lists, none empty; a change moves the keys of one of them
+//
+// A copy shares the parts, so an answer can be read from it while the lease goes on changing.
+
+import Primitives
+
+package struct SortedKeys: Sendable {
+    static var keysInPartMax: Int { 256 }
+
+    package private(set) var parts: [[Bytes]] = []
+    package private(set) var count = 0
+
+    package init() {}
+
+    package var isEmpty: Bool { count == 0 }
+    package var all: some Sequence<Bytes> { parts.joined() }
+
+    mutating func insert(_ key: Bytes) {
+        guard !isEmpty else { return (parts, count) = ([[key]], 1) }
+        let (part, slot) = place(of: key)
+        guard slot == parts[part].count || parts[part][slot] != key else { return }
+        parts[part].insert(key, at: slot)
+        count += 1
+        guard parts[part].count > Self.keysInPartMax else { return }
+        let (whole, half) = (parts[part], Self.keysInPartMax / 2)
+        parts.replaceSubrange(part...part, with: [Array(whole[..<half]), Array(whole[half...])])
+    }
+
+    mutating func remove(_ key: Bytes) {
+        guard !isEmpty else { return }
+        let (part, slot) = place(of: key)
+        guard slot < parts[part].count, parts[part][slot] == key else { return }
+        parts[part].remove(at: slot)
+        count -= 1
+        if parts[part].isEmpty { parts.remove(at: part) }
+    }
+
+    /// Costs two searches for each interval that has keys, however many these are.
+    package func areAll(in allowed: KeyIntervalSet) -> Bool {
+        var next = parts.first?.first
+        while let key = next {
+            guard let interval = allowed.interval(around: key.rawSpan) else { return false }
+            guard let end = interval.end else { return true }
+            let (part, slot) = place(of: end)
+            next = slot < parts[part].count ? parts[part][slot] : nil
+        }
+        return true
+    }
+
+    /// Of the first key that is not before `key`; behind the last one when there is none.
+    private func place(of key: Bytes) -> (part: Int, slot: Int) {
+        let part = min(parts.prefixCount { precedes($0[$0.count - 1], key) }, parts.count - 1)
+        return (part, parts[part].prefixCount { precedes($0, key) })
+    }
+}

@@ -1,0 +1,60 @@
+// Validates records that come from outside: a snapshot, an imported database, or the disk. Restore, import and the snapshot receiver
+// refuse what fails here, and a member starts on any set of records that passes.
+
+import MVCC
+import Primitives
+import Protobuf
+
+package struct RecordCheck {
+    private var revisions = RevisionCheck()
+
+    package init() {}
+
+    /// What is wrong with a record; nil when it is fine. The records of a table must be given in order.
+    package mutating func wrong(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) -> String? {
+        if table == .key {
+            do throws(RestoreError) { _ = try revisions.decode(key, value) } catch { return error.cause }
+            return nil
+        }
+        return RecordCheck.failure(table, key, value)?.cause
+    }
+
+    /// Checks all tables but that of revisions, which `KeyValueStore` checks while it builds its index.
+    static func checkAllButRevisions(_ view: any StoreView) throws(RestoreError) {
+        for table in StoreTable.allCases where table != .key {
+            var found: RestoreError?
+            view.scan(table, from: [], to: nil) { key, value in
+                found = failure(table, key, value)
+                return found == nil
+            }
+            if let found { throw found }
+        }
+    }
+
+    /// Names the record by its key, because a value may contain a password hash.
+    private static func failure(_ table: StoreTable, _ key: RawSpan, _ value: RawSpan) -> RestoreError? {
+        let key = Bytes(key)
+        return !key.isEmpty && isValid(table, key, value) ? nil : .badRecord(table, key)
+    }
+
+    private static func isValid(_ table: StoreTable, _ key: Bytes, _ value: RawSpan) -> Bool {
+        switch table {
+        case .alarm: return (try? AlarmMember(decoding: key)) != nil
+        case .authUsers: return (try? User(decoding: value))?.name == key
+        case .authRoles: return (try? Role(decoding: value))?.name == key
+        case .members: return MemberRecord(json: Bytes(value)) != nil
+        case .membersRemoved: return MemberID(hexadecimal: String(decoding: key, as: UTF8.self)) != nil
+        case .lease:
+            guard let lease = try? LeasePB.Lease(decoding: value) else { return false }
+            return key == Lessor.storeKey(LeaseID(lease.id)) && max(lease.ttl, lease.remainingTTL) <= Lessor.ttlMax
+        case .auth, .meta:
+            switch String(decoding: key, as: UTF8.self) {
+            // These counters are incremented.
+            case "authRevision", "consistent_index", "term": return bigEndianNumber(value).map { $0 <= UInt64(Int64.max) } ?? false
+            case "scheduledCompactRev", "finishedCompactRev": return RevisionKey.decode(value) != nil
+            default: return true
+            }
+        case .cluster, .key: return true
+        }
+    }
+}

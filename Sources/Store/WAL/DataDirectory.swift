@@ -1,0 +1,245 @@
+// The layout of a member's data directory, and its lock.
+//
+//   DATA/member/wal/*.wal      the log            DATA/member/store/       the store (LMDB)
+//   DATA/member/snap/*.snap    raft snapshots     DATA/member/covey.json   the format
+//   DATA/member/neighbours     what others promised, and DATA/member/silent after a loss
+//   DATA/member/damaged        what is wrong with the store, and DATA/member/unproven during the first minute of each start
+//
+// Only one process at a time can use a directory; it holds a lock on DATA/member/lock. A directory written by etcd (it has snap/db
+// and no covey.json) is refused, unless --import-etcd-data converts it.
+
+import Glibc
+import Linux
+import Primitives
+
+import struct Synchronization.Atomic
+
+package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvertible {
+    case disk(DiskError)
+    case inUse(String)
+    case writtenByEtcd(String)
+    /// `by`: the version of Covey that raised the format.
+    case newerFormat(String, found: Int, known: Int, by: String)
+    case notRaised(String, from: Int, to: Int, newest: Int)
+    case unreadableFormat(String)
+
+    package var description: String {
+        switch self {
+        case .disk(let error): "\(error)"
+        case .inUse(let path):
+            "another etcd process is using \"\(path)\" and holds the file lock. Stop it, or choose another data directory."
+        case .writtenByEtcd(let path):
+            "\(path) was written by etcd, and nothing was changed. To continue as the same member, start with --import-etcd-data: "
+                + "etcd's data is kept next to it. To leave it unchanged: covey util import \(path) --data-dir NEW"
+        case .newerFormat(let path, let found, let known, let program):
+            "\(path) says format \(found), and this program knows formats up to \(known). Start it with covey "
+                + (program.isEmpty ? "of a newer release" : "\(program) or newer")
+                + ". An upgrade can be undone until covey finalize, which raises the format; after that an older release can only start "
+                + "from a backup, or as a new member"
+        case .notRaised(let path, let from, let to, let newest):
+            "\(path) says format \(from), which is not raised to \(to): a format is never lowered, and the newest this program "
+                + "writes is \(newest)"
+        case .unreadableFormat(let path):
+            "\(path) does not say the format of the directory. Restore it from a backup, or replace the member."
+        }
+    }
+}
+
+package struct DataDirectory: Sendable {
+    /// The format of a new directory. The records of its store have checksums since format 2. An older directory keeps its format, so
+    /// that an upgrade can be undone, until `covey finalize` raises it, member by member.
+    package static let usualFormat = 2
+    package static let newestFormat = 2
+
+    package let root: String
+    /// The newest format that this program knows. Tests use higher ones.
+    package let newest: Int
+    /// The folder of the log, which may be on another disk.
+    package let wal: String
+
+    package init(_ root: String, wal: String? = nil, newest: Int = DataDirectory.newestFormat) {
+        self.newest = newest
+        let root = root.count > 1 && root.hasSuffix("/") ? String(root.dropLast()) : root
+        self.root = root
+        self.wal = wal ?? root + "/member/wal"
+    }
+
+    package var member: String { root + "/member" }
+    package var snap: SnapDirectory { SnapDirectory(member + "/snap") }
+    package var store: String { member + "/store" }
+    /// A complete store that arrived with a snapshot and has not replaced the current one yet.
+    package var receivedStore: String { store + ".received" }
+    package var formatFile: String { member + "/covey.json" }
+    /// The promises of the other members, as they have told them.
+    package var neighboursFile: String { member + "/neighbours" }
+    /// Exists while this member neither votes nor campaigns, because it has lost something that it had promised.
+    package var silenceFile: String { member + "/silent" }
+    package var lockFile: String { member + "/lock" }
+    /// Describes damage in the store that was found and is not mended yet.
+    package var damageFile: String { member + "/damaged" }
+    /// Exists while a process has not shown yet that it can run on this store. Damage may have ended the one before.
+    package var trialFile: String { member + "/unproven" }
+
+    /// True when a member has used this directory before.
+    package var isUsed: Bool { Disk.exists(wal) || Disk.exists(store) || Disk.exists(snap.path + "/db") }
+
+    /// Creates missing folders with access for this user only, takes the lock, and checks the format. Keep the returned lock.
+    package func prepare() throws(DataDirectoryError) -> DirectoryLock {
+        try onDisk { () throws(DiskError) in
+            try makeParents(of: root)
+            try Disk.makeDirectory(root)
+            try Disk.makeDirectory(member)
+        }
+        let lock = try DirectoryLock(lockFile)
+        try checkFormat()
+        try onDisk { () throws(DiskError) in
+            try Disk.makeDirectory(snap.path)
+            try Disk.syncDirectory(member)
+            try Disk.syncDirectory(root)
+        }
+        return lock
+    }
+
+    /// Marks the directory as ours, with its format. The mark is durable when this returns.
+    package func claim() throws(DiskError) {
+        try Disk.replace(formatFile, with: Array("{\"format\":\(DataDirectory.usualFormat)}\n".utf8))
+    }
+
+    /// Removes what received snapshots left behind in a crash. Must only be called when the store has everything that the log
+    /// refers to.
+    package func removeLeftovers() throws(DiskError) {
+        for name in try Disk.names(in: snap.path) where name.hasPrefix("tmp") || name.hasSuffix(".snap.db") {
+            try Disk.remove(snap.path + "/" + name)
+        }
+        for name in try Disk.names(in: member) where name.hasPrefix("store.incoming-") || name == "store.received" {
+            try Disk.removeFolder(member + "/" + name)
+        }
+    }
+
+    /// After an unclean end, removes the kernel's copies of the files from memory, so that they are read from the disk itself
+    /// (adr/0010). Returns the files whose copies stay in memory; none in a file system in memory.
+    package func forgetCopies() throws(DiskError) -> [String] {
+        var kept: [String] = []
+        for folder in [wal, snap.path, store, receivedStore] where Disk.isDirectory(folder) {
+            for name in try Disk.names(in: folder) where !Disk.isDirectory(folder + "/" + name) {
+                let path = folder + "/" + name
+                do throws(SystemError) {
+                    if try PageCache.forget(path) > 0 { kept.append(path) }
+                } catch { throw DiskError(error.call, path, error.code) }
+            }
+        }
+        return kept
+    }
+
+    /// The warning for a directory that other users can read; nil when they cannot.
+    package var permissionWarning: String? {
+        var status = stat()
+        guard unsafe stat(root, &status) == 0, status.st_mode & 0o077 != 0 else { return nil }
+        let mode = String(status.st_mode & 0o777, radix: 8)
+        return "directory \"\(root)\" exists, but its permission is \(mode). The recommended permission is 700 "
+            + "to prevent possible unprivileged access to the data"
+    }
+
+    // MARK: The format
+
+    private func checkFormat() throws(DataDirectoryError) {
+        guard Disk.exists(formatFile) else {
+            if Disk.exists(snap.path + "/db") { throw .writtenByEtcd(root) }
+            return try onDisk { () throws(DiskError) in try claim() }
+        }
+        let (found, program) = try readFormat()
+        guard found <= newest else { throw .newerFormat(formatFile, found: found, known: newest, by: program) }
+    }
+
+    /// Whether the records of a store that is made here get checksums.
+    package var storeHasSums: Bool { (try? format()).map { $0 > 1 } ?? true }
+
+    /// The format in which the directory is written.
+    package func format() throws(DataDirectoryError) -> Int { try readFormat().format }
+
+    /// From now on, releases that do not know the format refuse the directory. `program`: the version that their message will name.
+    package func raiseFormat(to wanted: Int, by program: String) throws(DataDirectoryError) {
+        let found = try readFormat().format
+        if found == wanted { return }
+        guard found < wanted, wanted <= newest else { throw .notRaised(formatFile, from: found, to: wanted, newest: newest) }
+        try writeFormat(wanted, by: program)
+    }
+
+    private func writeFormat(_ format: Int, by program: String) throws(DataDirectoryError) {
+        let by = program.isEmpty ? "" : ",\"program\":\"\(program)\""
+        try onDisk { () throws(DiskError) in try Disk.replace(formatFile, with: Array("{\"format\":\(format)\(by)}\n".utf8)) }
+    }
+
+    private func readFormat() throws(DataDirectoryError) -> (format: Int, program: String) {
+        let text = String(decoding: try onDisk { () throws(DiskError) in try Disk.read(formatFile) }, as: UTF8.self)
+        func value(_ name: String) -> Substring? {
+            let parts = text.split(separator: "\"\(name)\":", maxSplits: 1, omittingEmptySubsequences: false)
+            return parts.count == 2 ? parts[1].drop { $0 == " " || $0 == "\"" }.prefix { !" ,}\"\n".contains($0) } : nil
+        }
+        guard let format = value("format").flatMap({ Int($0) }), format > 0 else { throw .unreadableFormat(formatFile) }
+        return (format, value("program").map(String.init) ?? "")
+    }
+
+    private func onDisk<Result>(_ body: () throws(DiskError) -> Result) throws(DataDirectoryError) -> Result {
+        do { return try body() } catch { throw .disk(error) }
+    }
+
+    private func makeParents(of path: String) throws(DiskError) {
+        let parent = Disk.parent(of: path)
+        guard parent != path, parent != ".", !Disk.exists(parent) else { return }
+        try makeParents(of: parent)
+        try Disk.makeDirectory(parent)
+    }
+}
+
+/// The lock is held for the life of the process; the kernel releases it however the process ends. The file also says whether the
+/// last holder shut down cleanly. Whoever takes the lock removes that note.
+package final class DirectoryLock: Sendable {
+    private let descriptor: Int32
+    /// True when the last process synced everything and the machine was not restarted since. Then the kernel's copies in memory
+    /// match the disk.
+    package let wasLeftInOrder: Bool
+    private let isRead = Atomic<Bool>(false)
+
+    /// Whether the kernel may have copies in memory that the disk does not have.
+    package var doubtsCopies: Bool { !wasLeftInOrder && !isRead.load(ordering: .relaxed) }
+
+    /// Called when this process has dropped all copies. What the kernel has in memory since then came from the disk.
+    package func noteForgottenCopies() { isRead.store(true, ordering: .relaxed) }
+
+    package init(_ path: String) throws(DataDirectoryError) {
+        descriptor = unsafe open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+        guard descriptor >= 0 else { throw .disk(DiskError("open", path, errno)) }
+        guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
+            let code = errno
+            close(descriptor)
+            if code == EWOULDBLOCK { throw .inUse(path) }
+            throw .disk(DiskError("flock", path, code))
+        }
+        var text = [UInt8](repeating: 0, count: 256)
+        let count = unsafe pread(descriptor, &text, text.count, 0)
+        wasLeftInOrder = count > 0 && text.prefix(count).elementsEqual(DirectoryLock.note(descriptor))
+        guard count == 0 || ftruncate(descriptor, 0) == 0 else {
+            let code = errno
+            close(descriptor)
+            throw .disk(DiskError("truncate", path, code))
+        }
+    }
+
+    deinit { close(descriptor) }
+
+    /// Called at the end by a process that has synced everything. If this note gets lost, the next process reads from the disk,
+    /// which does no harm.
+    package func leaveInOrder() {
+        let note = DirectoryLock.note(descriptor)
+        _ = unsafe pwrite(descriptor, note, note.count, 0)
+    }
+
+    /// Identifies this boot of the machine and this very file, because a copy of the folder proves nothing.
+    private static func note(_ descriptor: Int32) -> [UInt8] {
+        var status = stat()
+        guard unsafe fstat(descriptor, &status) == 0 else { return [] }
+        let boot = OwnProcess.text("/proc/sys/kernel/random/boot_id").prefix { $0 != "\n" }
+        return boot.isEmpty ? [] : Array("synced \(boot) \(status.st_dev) \(status.st_ino)\n".utf8)
+    }
+}

@@ -1,0 +1,420 @@
+// The write-ahead log, in etcd's own format. An entry is durable when `sync` has returned, or when the completion has come for its
+// ticket.
+//
+//   let (log, recovered) = try DiskLog.open(directory, from: snapshot, options) { ticket, error in mailbox.post(...) }
+//   log.append(term: 2, index: 7, kind: 0, data: bytes)      into a buffer, encoded and checksummed
+//   log.set(LogState(term: 2, vote: me, commit: 6))
+//   try log.sync()                                           one write, one fdatasync, for everything waiting
+//   log.syncInBackground(ticket: 7)                          the same on the log's thread
+//
+// One thread owns the log. Syncing inline is cheaper when nothing else waits, because no other thread has to wake up. Syncing in
+// the background keeps a slow disk from blocking the owner. The two may be mixed: an inline sync first waits for what is under way.
+//
+// Cost of an entry of 300 bytes: one checksum, one copy into the buffer; no allocation once the buffer has grown.
+
+import Formats
+import Glibc
+import Linux
+import Primitives
+
+import struct Synchronization.Atomic
+
+package struct LogOptions: Sendable {
+    /// A segment that has grown beyond this size is followed by a new one.
+    package var segmentBytes = 64_000_000
+    /// Whether to fill the first segment with zeros when the log is created. Later segments are filled in the background.
+    package var zeroFillsFirst = true
+    /// With more waiting bytes than this, `isBacklogged` is true.
+    package var backlogBytesMax = 64 << 20
+    /// Whether to write past the page cache where the file system supports it.
+    package var bypassesCache = true
+
+    package init() {}
+}
+
+package final class DiskLog {
+    package let directory: String
+    package let identity: LogIdentity
+    /// Called on the log's thread after each sync, in order. Everything up to the ticket is durable, or will never be if there is
+    /// an error. Earlier tickets of the same sync are not reported separately.
+    package typealias Completion = @Sendable (_ ticket: UInt64, _ error: LogError?) -> Void
+
+    private let options: LogOptions
+    private var encoder: WALEncoder
+    /// Written at the start of each flush, after the checksum record.
+    private let stamp: LogStamp
+    private var state: LogState?
+    private var lastIndex: LogIndex
+    /// The segments on the disk, oldest first, including those that queued chunks will open.
+    private var segments: [SegmentName]
+    private var segmentUsed: Int
+    /// When the current segment has grown to this size, space for the next one is reserved. If that fails, it is tried again later.
+    private var reservesAt: Int
+
+    /// The number of bytes passed to the disk since the log was opened.
+    package private(set) var writtenBytes = 0
+
+    private var buffer: Bytes = []
+    private var bufferOpens: SegmentName?
+    /// Whether the buffer contains something that must be durable before anybody is told about it.
+    package private(set) var needsSync = false
+
+    private let shared: Shared
+    private let thread: BackgroundThread
+
+    // MARK: Making and opening
+
+    /// Creates a log that only contains its owner's identity and the empty snapshot. The directory must be empty or missing.
+    package static func create(_ directory: String, identity: LogIdentity, _ options: LogOptions = LogOptions())
+        throws(LogError)
+    {
+        var encoder = WALEncoder()
+        var head: Bytes = []
+        WALEncoder.appendChecksum(0, to: &head)
+        encoder.append(identity, to: &head)
+        encoder.append(LogSnapshot(), to: &head)
+        try create(directory, firstSegment: head, options)
+    }
+
+    /// Creates a log from finished records, for restores and imports. `firstSegment`: the bytes of a single segment.
+    package static func create(_ directory: String, firstSegment: Bytes, _ options: LogOptions = LogOptions())
+        throws(LogError)
+    {
+        if Disk.exists(directory) {
+            let names = try disk { () throws(DiskError) in try Disk.names(in: directory) }
+            guard names.isEmpty else { throw .exists(directory) }
+        }
+        try disk { () throws(DiskError) in
+            // The log is built under another name and then renamed, so that a crash leaves no half of a log.
+            let building = directory + ".tmp"
+            if try !Disk.makeDirectory(building) {
+                for name in try Disk.names(in: building) { try Disk.remove(building + "/" + name) }
+            }
+            let name = SegmentName(sequence: 0, firstIndex: 0)
+            do {
+                let path = building + "/" + name.description
+                try prepare(path, options)
+                var segment = try SegmentFile(DiskFile(opening: path, O_RDWR), at: 0, bypassingCache: options.bypassesCache)
+                try segment.append(firstSegment, firstSegment.indices, .logWrite)
+                try segment.sync(.logSync)
+            }
+            try Disk.syncDirectory(building)
+            if unsafe rmdir(directory) != 0, errno != ENOENT { throw DiskError("rmdir", directory, errno) }
+            try Disk.rename(building, to: directory)
+            try Disk.syncDirectory(Disk.parent(of: directory))
+        }
+    }
+
+    /// A file with room for the first segment.
+    private static func prepare(_ path: String, _ options: LogOptions) throws(DiskError) {
+        var file = try DiskFile(opening: path, O_RDWR | O_CREAT | O_EXCL)
+        let bytes = DiskBlocks.roundedUp(options.segmentBytes)
+        try file.allocate(bytes)
+        guard options.zeroFillsFirst else { return }
+        if options.bypassesCache { file.bypassCache() }
+        try file.fillWithZeros(0..<bytes)
+    }
+
+    package static func exists(_ directory: String) -> Bool {
+        // An unreadable directory does not count as a log yet; opening it will report the reason.
+        ((try? LogSegments.list(directory)) ?? []).isEmpty == false
+    }
+
+    /// Reads a log without changing it, for tools and checks. An incomplete last write is ignored.
+    package static func read(_ directory: String, from snapshot: LogSnapshot) throws(LogError) -> RecoveredLog {
+        let names = try LogSegments.select(try LogSegments.list(directory), from: snapshot.index, in: directory)
+        let replay = try LogSegments.replay(names, in: directory, from: snapshot)
+        return recovered(replay, nil)
+    }
+
+    /// Opens a log for writing. Validates it from the snapshot on, cuts off an incomplete last write (keeping a copy), and makes
+    /// sure that everything it returns is on the disk.
+    package static func open(
+        _ directory: String, from snapshot: LogSnapshot, _ options: LogOptions = LogOptions(),
+        completion: @escaping Completion = { _, _ in }
+    ) throws(LogError) -> (log: DiskLog, recovered: RecoveredLog) {
+        let all = try LogSegments.list(directory)
+        let names = try LogSegments.select(all, from: snapshot.index, in: directory)
+        let replay = try LogSegments.replay(names, in: directory, from: snapshot)
+        let path = directory + "/" + all[all.count - 1].description
+        var repair: TailRepair?
+        if replay.end == .torn { repair = try LogSegments.repair(path, keep: replay.validEnd) }
+
+        let next = NextSegment(directory, options)
+        let writer = try disk { () throws(DiskError) in
+            // This comes first, because a full disk needs the space now.
+            try next.removeLeftovers()
+            let file = try DiskFile(opening: path, O_RDWR)
+            if try file.size() < options.segmentBytes { try file.allocate(options.segmentBytes) }
+            // A killed process may not have synced what was just read. It must not get lost any more.
+            try file.syncData()
+            next.open()
+            return try LogWriter(
+                directory, options, next, file: SegmentFile(file, at: replay.validEnd, bypassingCache: options.bypassesCache))
+        }
+        let result = recovered(replay, repair)
+        let log = DiskLog(directory, options, all, replay, result.identity, Shared(writer, next, completion))
+        return (log, result)
+    }
+
+    /// Opens the log from the newest snapshot that it refers to, or from the beginning. A crash may leave a newer `.snap` file that
+    /// the log does not mention yet.
+    package static func open(
+        _ directory: String, newestOf snapshots: SnapDirectory, _ options: LogOptions = LogOptions(),
+        completion: @escaping Completion = { _, _ in }
+    ) throws(LogError) -> (log: DiskLog, recovered: RecoveredLog, snapshot: SnapFile?, broken: [LogDamage]) {
+        var opened: (log: DiskLog, recovered: RecoveredLog)?
+        let (snapshot, broken) = try snapshots.newest { file throws(LogError) in
+            do throws(LogError) {
+                opened = try open(
+                    directory, from: LogSnapshot(index: file.index, term: file.term), options, completion: completion)
+                return true
+            } catch {
+                guard case .damage(let damage) = error, case .snapshotNotFound = damage.kind else { throw error }
+                return false
+            }
+        }
+        if let opened { return (opened.log, opened.recovered, snapshot, broken) }
+        let (log, recovered) = try open(directory, from: LogSnapshot(), options, completion: completion)
+        return (log, recovered, nil, broken)
+    }
+
+    private static func recovered(_ replay: WALReplay, _ repair: TailRepair?) -> RecoveredLog {
+        guard let identity = replay.identity else { unreachable("a replay that finished has an identity") }
+        return RecoveredLog(
+            identity: identity, state: replay.state, entries: replay.entries, snapshots: replay.snapshots,
+            repair: repair)
+    }
+
+    private init(
+        _ directory: String, _ options: LogOptions, _ segments: [SegmentName], _ replay: WALReplay,
+        _ identity: LogIdentity, _ shared: Shared
+    ) {
+        self.directory = directory
+        self.options = options
+        self.segments = segments
+        self.identity = identity
+        self.shared = shared
+        encoder = WALEncoder(continuing: replay.checksum ?? 0)
+        stamp = replay.stamp ?? LogStamp(UInt64.random(in: .min ... .max))
+        state = replay.state
+        lastIndex = max(replay.lastIndex, replay.snapshots.map(\.index).max() ?? 0)
+        segmentUsed = replay.validEnd
+        reservesAt = options.segmentBytes / 2
+        thread = BackgroundThread(name: "log") { shared.run() }
+    }
+
+    deinit {
+        shared.queue.close()
+        thread.join()
+    }
+
+    // MARK: Writing
+
+    package func append(term: Term, index: LogIndex, kind: UInt64, data: Bytes?) {
+        begin()
+        encoder.appendEntry(term: term, index: index, kind: kind, data: data, to: &buffer)
+        lastIndex = index
+        needsSync = true
+    }
+
+    package func append(_ entry: LogEntry) {
+        append(term: entry.term, index: entry.index, kind: entry.kind, data: entry.data)
+    }
+
+    /// Only a new term or vote must be synced, because they may never be forgotten. A commit index can be found again.
+    package func set(_ new: LogState) {
+        if let state, state == new { return }
+        begin()
+        if state?.term != new.term || state?.vote != new.vote { needsSync = true }
+        state = new
+        encoder.append(new, to: &buffer)
+    }
+
+    /// Records that a .snap file contains everything up to this snapshot. The file must be on the disk already.
+    package func append(_ snapshot: LogSnapshot) {
+        begin()
+        encoder.append(snapshot, to: &buffer)
+        lastIndex = max(lastIndex, snapshot.index)
+        needsSync = true
+    }
+
+    package var bufferedBytes: Int { buffer.count }
+
+    /// Too many bytes are waiting for the disk. Take no more proposals until some are written.
+    package var isBacklogged: Bool {
+        shared.queuedBytes.load(ordering: .relaxed) + buffer.count >= options.backlogBytesMax
+    }
+
+    /// True while the log's thread has something to write.
+    package var isSyncing: Bool { shared.queuedBytes.load(ordering: .acquiring) > 0 }
+
+    /// Writes and syncs everything appended so far on the calling thread. After an error, every later call throws the same one.
+    package func sync() throws(LogError) {
+        if isSyncing { shared.queue.waitUntilDone() }
+        guard var chunk = seal(ticket: 0) else {
+            if let failure = shared.failure { throw failure }
+            return
+        }
+        try shared.writer.withLock { writer throws(LogError) in try writer.write(chunk) }
+        if chunk.bytes.capacity <= DiskLog.keptBufferBytes {
+            chunk.bytes.removeAll(keepingCapacity: true)
+            swap(&buffer, &chunk.bytes)
+        }
+    }
+
+    /// The same on the log's thread; the completion reports the end. Tickets must increase.
+    package func syncInBackground(ticket: UInt64) {
+        guard let chunk = seal(ticket: ticket) else {
+            // There is nothing to write, but the completion must still come after those of earlier writes.
+            shared.queue.push(.write(LogChunk(bytes: [], opens: nil, ticket: ticket)))
+            return
+        }
+        shared.queuedBytes.add(chunk.bytes.count, ordering: .relaxed)
+        shared.queue.push(.write(chunk))
+        if let recycled = shared.recycled.withLock({ box -> Bytes? in
+            defer { box = nil }
+            return box
+        }) {
+            buffer = recycled
+        }
+    }
+
+    /// Receives the duration of every write and sync, on this thread and on the log's own.
+    package struct DiskTimes: Sendable {
+        package var write: @Sendable (_ nanoseconds: UInt64) -> Void
+        package var sync: @Sendable (_ nanoseconds: UInt64) -> Void
+
+        package init(write: @escaping @Sendable (UInt64) -> Void, sync: @escaping @Sendable (UInt64) -> Void) {
+            self.write = write
+            self.sync = sync
+        }
+    }
+
+    package func observe(_ times: DiskTimes) { shared.writer.withLock { $0.observer = times } }
+
+    /// Whether writes go past the page cache. Not every file system supports that.
+    package var bypassesCache: Bool { shared.writer.withLock { $0.bypassesCache } }
+
+    /// The error that stopped the log, if one did.
+    package var failure: LogError? { shared.failure }
+
+    /// Removes segments in the background that contain nothing after `index`, except the newest `keeping`. Returns their names.
+    @discardableResult
+    package func release(upTo index: LogIndex, keeping: Int = 1) -> [SegmentName] {
+        guard let needed = segments.lastIndex(where: { $0.firstIndex <= index }) else { return [] }
+        let count = min(needed, segments.count - max(1, keeping))
+        guard count > 0 else { return [] }
+        let released = Array(segments[..<count])
+        segments.removeSubrange(..<count)
+        shared.queue.push(.remove(released.map { directory + "/" + $0.description }))
+        return released
+    }
+
+    package var segmentCount: Int { segments.count }
+
+    /// Larger buffers are not kept for the next sync.
+    private static let keptBufferBytes = 4 << 20
+
+    private var segmentIsFull: Bool { segmentUsed >= options.segmentBytes }
+
+    /// Starts the buffer with a checksum record, and with the head of the next segment if the current one is full.
+    private func begin() {
+        guard buffer.isEmpty else { return }
+        WALEncoder.appendChecksum(encoder.checksum, to: &buffer)
+        invariant(buffer.count == LogWriter.markBytes, "a checksum record takes \(LogWriter.markBytes) bytes")
+        defer { encoder.append(stamp, to: &buffer) }
+        guard segmentIsFull, let last = segments.last else { return }
+        bufferOpens = SegmentName(sequence: last.sequence + 1, firstIndex: lastIndex + 1)
+        encoder.append(identity, to: &buffer)
+        if let state { encoder.append(state, to: &buffer) }
+    }
+
+    private func seal(ticket: UInt64) -> LogChunk? {
+        guard !buffer.isEmpty else { return nil }
+        let chunk = LogChunk(bytes: buffer, opens: bufferOpens, ticket: ticket)
+        buffer = []
+        needsSync = false
+        if let name = bufferOpens {
+            segments.append(name)
+            segmentUsed = 0
+            bufferOpens = nil
+            reservesAt = options.segmentBytes / 2
+        }
+        segmentUsed += chunk.bytes.count
+        writtenBytes += chunk.bytes.count
+        if segmentUsed >= reservesAt {
+            reservesAt = segmentUsed + options.segmentBytes / 8
+            shared.queue.push(.reserveNext)
+        }
+        return chunk
+    }
+}
+
+/// What the owner and the log's thread share.
+private final class Shared: Sendable {
+    enum Task: Sendable {
+        case write(LogChunk)
+        case remove([String])
+        case reserveNext
+    }
+
+    let writer: Mutex<LogWriter>
+    let queue = BlockingQueue<Task>()
+    let queuedBytes = Atomic<Int>(0)
+    /// The buffer of a written chunk, to be reused.
+    let recycled = Mutex<Bytes?>(nil)
+    private let next: NextSegment
+    private let completion: DiskLog.Completion
+
+    init(_ writer: consuming LogWriter, _ next: NextSegment, _ completion: @escaping DiskLog.Completion) {
+        self.writer = Mutex(writer)
+        self.next = next
+        self.completion = completion
+    }
+
+    var failure: LogError? { writer.withLock { $0.failure } }
+
+    func run() {
+        while true {
+            // The next segment is filled only while nothing else is waiting.
+            var tasks = queue.takeWaiting()
+            if tasks.isEmpty {
+                if next.fillPiece() { continue }
+                guard let all = queue.takeAll() else { return }
+                tasks = all
+            }
+            perform(tasks)
+        }
+    }
+
+    private func perform(_ tasks: [Task]) {
+        var chunks: [LogChunk] = []
+        for task in tasks {
+            if case .write(let chunk) = task { chunks.append(chunk) }
+        }
+        if !chunks.isEmpty { write(chunks) }
+        for task in tasks {
+            // If a segment cannot be removed, it only costs space, and it is removed after a restart.
+            if case .remove(let paths) = task { for path in paths { try? Disk.remove(path) } }
+            if case .reserveNext = task { next.reserve() }
+        }
+    }
+
+    private func write(_ chunks: [LogChunk]) {
+        let filled = chunks.filter { !$0.bytes.isEmpty }
+        var failure: LogError?
+        do throws(LogError) {
+            try writer.withLock { writer throws(LogError) in
+                if let failure = writer.failure { throw failure }
+                if !filled.isEmpty { try writer.write(filled) }
+            }
+        } catch { failure = error }
+        queuedBytes.subtract(filled.reduce(0) { $0 + $1.bytes.count }, ordering: .releasing)
+        if let last = chunks.last { completion(last.ticket, failure) }
+        if var spent = filled.last?.bytes, spent.capacity <= 4 << 20 {
+            spent.removeAll(keepingCapacity: true)
+            recycled.withLock { $0 = spent }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+// The segments of a log directory: lists them, decides which to read, reads them, and cuts off what a crash has torn.
+
+import Formats
+import Glibc
+import Linux
+import Primitives
+
+/// What was found in a log when it was opened.
+package struct RecoveredLog: Sendable {
+    package var identity: LogIdentity
+    /// The last hard state; nil when there is none.
+    package var state: LogState?
+    /// The entries after the snapshot from which the log was opened.
+    package var entries: [LogEntry]
+    /// The snapshot records in the segments that were read, oldest first.
+    package var snapshots: [LogSnapshot]
+    /// Set when an incomplete last write was cut off, which the member should log.
+    package var repair: TailRepair?
+}
+
+package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
+    package var file: String
+    package var keptBytes: Int
+    /// The path of a copy of the segment as it was.
+    package var copy: String
+
+    package var description: String {
+        "\(file): a write that was cut off by a crash was removed; \(keptBytes) bytes are kept, and a copy of the old file is \(copy)"
+    }
+}
+
+enum LogSegments {
+    /// All segments, oldest first.
+    static func list(_ directory: String) throws(LogError) -> [SegmentName] {
+        let names = try disk { () throws(DiskError) in try Disk.names(in: directory) }
+        return names.compactMap { SegmentName($0) }.sorted()
+    }
+
+    /// The segments that are needed to replay from an index: the newest one that begins at or before it, and all later ones.
+    static func select(_ all: [SegmentName], from index: LogIndex, in directory: String) throws(LogError)
+        -> [SegmentName]
+    {
+        guard !all.isEmpty else { throw .missing(directory) }
+        for (a, b) in zip(all, all.dropFirst()) where b.sequence != a.sequence + 1 {
+            throw .damage(LogDamage(.missingSegment(sequence: a.sequence + 1), file: directory, offset: 0))
+        }
+        guard let first = all.lastIndex(where: { $0.firstIndex <= index }) else {
+            throw .damage(LogDamage(.gap(after: index, found: all[0].firstIndex), file: directory, offset: 0))
+        }
+        return Array(all[first...])
+    }
+
+    /// Reads the segments without changing anything.
+    static func replay(
+        _ names: [SegmentName], in directory: String, from snapshot: LogSnapshot
+    ) throws(LogError) -> WALReplay {
+        var replay = WALReplay(from: snapshot)
+        for name in names {
+            let path = directory + "/" + name.description
+            let file = try disk { () throws(DiskError) in try DiskFile(opening: path, O_RDONLY) }
+            let count = try disk { () throws(DiskError) in try file.size() }
+            replay.begin(path, count: count, isLast: name == names.last)
+            while let wanted = try reading({ () throws(LogDamage) in try replay.advance() }) {
+                replay.supply(try disk { () throws(DiskError) in try file.read(wanted) })
+            }
+        }
+        do { try replay.finish() } catch { throw .damage(error) }
+        return replay
+    }
+
+    /// Cuts an incomplete write off the last segment, after copying the file.
+    static func repair(_ path: String, keep: Int) throws(LogError) -> TailRepair {
+        let copy = path + ".broken"
+        try disk { () throws(DiskError) in
+            let bytes = try Disk.read(path)
+            try Disk.replace(copy, with: bytes, .logRepair)
+            let file = try DiskFile(opening: path, O_RDWR)
+            try file.truncate(to: keep)
+            try file.syncData()
+        }
+        return TailRepair(file: path, keptBytes: keep, copy: copy)
+    }
+}

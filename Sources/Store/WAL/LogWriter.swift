@@ -1,0 +1,134 @@
+// Writes the log to the disk. DiskLog holds it in a mutex, so that only one thread at a time uses it: the owner when it syncs
+// inline, otherwise the log's thread.
+//
+// After the first failure nothing is ever written again. The kernel may drop a page that it could not write, and a later fdatasync
+// may then succeed without it. Only a restart, which reads what the disk really has, can go on.
+
+import Formats
+import Glibc
+import Linux
+import Primitives
+
+/// Encoded records that are waiting to be written.
+struct LogChunk: Sendable {
+    /// The bytes begin with a checksum record (`LogWriter.markBytes`).
+    var bytes: Bytes
+    /// The segment that this chunk opens. Its bytes then begin with the segment's head.
+    var opens: SegmentName?
+    /// The owner's number for everything up to the end of this chunk.
+    var ticket: UInt64
+}
+
+struct LogWriter: ~Copyable {
+    /// The size of the checksum record at the beginning of a chunk.
+    static let markBytes = 16
+
+    private let directory: String
+    private let options: LogOptions
+    private let next: NextSegment
+    /// The folder with the segments' names. It stays open, because syncing it must not depend on a free descriptor.
+    private let folder: DiskFile
+    private var file: SegmentFile
+    private(set) var failure: LogError?
+    /// Called with the duration of each write and each sync, in nanoseconds.
+    var observer: DiskLog.DiskTimes?
+    /// When the first write began that has not been synced yet.
+    private var unsyncedSince: UInt64?
+
+    init(_ directory: String, _ options: LogOptions, _ next: NextSegment, file: consuming SegmentFile) throws(DiskError) {
+        self.directory = directory
+        self.options = options
+        self.next = next
+        folder = try DiskFile(opening: directory, O_RDONLY | O_DIRECTORY)
+        self.file = file
+    }
+
+    var bypassesCache: Bool { file.bypassesCache }
+
+    /// Writes a chunk and syncs it.
+    mutating func write(_ chunk: borrowing LogChunk) throws(LogError) {
+        try stickily { writer throws(DiskError) in
+            if let name = chunk.opens {
+                try writer.cut(to: name, chunk.bytes)
+            } else {
+                try writer.append(chunk.bytes, from: 0)
+                try writer.sync()
+            }
+        }
+    }
+
+    /// Writes several waiting chunks and syncs them once.
+    mutating func write(_ chunks: [LogChunk]) throws(LogError) {
+        if chunks.count == 1 { return try write(chunks[0]) }
+        try stickily { writer throws(DiskError) in
+            var unsynced = false
+            for chunk in chunks {
+                if let name = chunk.opens {
+                    if unsynced { try writer.sync() }
+                    try writer.cut(to: name, chunk.bytes)
+                    unsynced = false
+                } else {
+                    // The mark means that everything before it was synced. That is only true for the first of these chunks.
+                    try writer.append(chunk.bytes, from: unsynced ? LogWriter.markBytes : 0)
+                    unsynced = true
+                }
+            }
+            if unsynced { try writer.sync() }
+        }
+    }
+
+    private mutating func append(_ bytes: Bytes, from start: Int) throws(DiskError) {
+        let acknowledged = file.position
+        let began = Clock.monotonic()
+        unsyncedSince = unsyncedSince ?? began
+        do { try file.append(bytes, start..<bytes.count, .logWrite) } catch {
+            // A failed write may leave half a record, which would later look like damage. None of it was acknowledged, so it is cut
+            // off. If that fails too, the first error is still the one that is reported.
+            try? file.cut(to: acknowledged)
+            throw error
+        }
+        observer?.write(Clock.monotonic() - began)
+        if case .fail(let errno) = Failpoint.logWritten.hit() { throw DiskError("write", file.path, errno) }
+    }
+
+    private mutating func sync() throws(DiskError) {
+        var began = Clock.monotonic()
+        // Without the page cache, the write itself waits for the disk, so its time is counted as part of the sync.
+        if file.bypassesCache, let unsyncedSince { began = unsyncedSince }
+        unsyncedSince = nil
+        try file.sync(.logSync)
+        observer?.sync(Clock.monotonic() - began)
+        if case .fail(let errno) = Failpoint.logSynced.hit() { throw DiskError("fdatasync", file.path, errno) }
+    }
+
+    /// Opens the next segment with `bytes` as its first content. The file gets its name only when this is on the disk, so every
+    /// named segment has a complete head.
+    private mutating func cut(to name: SegmentName, _ bytes: Bytes) throws(DiskError) {
+        if case .fail(let errno) = Failpoint.logCut.hit() { throw DiskError("cut", file.path, errno) }
+        let path = directory + "/" + name.description
+        var segment = try SegmentFile(next.take(), at: 0, bypassingCache: options.bypassesCache)
+        let began = Clock.monotonic()
+        try segment.append(bytes, bytes.indices, .logWrite)
+        let written = Clock.monotonic()
+        try segment.sync(.logSync)
+        observer?.write(written - began)
+        observer?.sync(Clock.monotonic() - (segment.bypassesCache ? began : written))
+        try file.cut(to: file.position)
+        try Disk.rename(segment.path, to: path, .logCutRename)
+        try folder.syncNames()
+        if case .fail(let errno) = Failpoint.logCutRenamed.hit() { throw DiskError("cut", path, errno) }
+        segment.wasRenamed(to: path)
+        file = segment
+        next.open()
+    }
+
+    private mutating func stickily(
+        _ body: (inout LogWriter) throws(DiskError) -> Void
+    ) throws(LogError) {
+        if let failure { throw failure }
+        do { try body(&self) } catch {
+            failure = .disk(error)
+            throw .disk(error)
+        }
+    }
+}

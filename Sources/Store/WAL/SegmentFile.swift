@@ -1,0 +1,62 @@
+// The log segment that is being written. Where the file system allows it, whole blocks bypass the page cache. Small writes with
+// their sync are then about a tenth faster, large ones a quarter faster for half the processor time (docs/PERFORMANCE.md), and the
+// log does not displace other data from the cache. Elsewhere the same blocks go through the cache.
+//
+// The last, partly filled block is kept in memory and written again, longer, by the next write. After the log's end it holds zeros,
+// like the rest of the segment. Acknowledged bytes are rewritten unchanged, so a write torn between sectors leaves them intact.
+// Either way, only synced data counts as durable.
+
+import Glibc
+import Linux
+import Primitives
+
+struct SegmentFile: ~Copyable {
+    /// Longer writes are split into pieces.
+    private static let bufferBytes = 256 << 10
+
+    private var file: DiskFile
+    private var blocks: DiskBlocks
+    /// Where the next byte goes.
+    private(set) var position: Int
+
+    /// Continues a segment whose log ends at `position`.
+    init(_ file: consuming DiskFile, at position: Int, bypassingCache: Bool) throws(DiskError) {
+        var blocks = try DiskBlocks(count: SegmentFile.bufferBytes)
+        let begun = DiskBlocks.roundedDown(position)..<position
+        if !begun.isEmpty { blocks.copy(try file.read(begun), 0..<begun.count, to: 0) }
+        if bypassingCache { file.bypassCache() }
+        self.file = file
+        self.blocks = blocks
+        self.position = position
+    }
+
+    var path: String { file.path }
+    var bypassesCache: Bool { file.bypassesCache }
+
+    mutating func append(_ bytes: [UInt8], _ range: Range<Int>, _ failpoint: Failpoint) throws(DiskError) {
+        let injected = try InjectedWrite(failpoint, range, file.path)
+        let end = injected.range.upperBound
+        var next = injected.range.lowerBound
+        while next < end {
+            let begun = position - DiskBlocks.roundedDown(position)
+            let count = min(end - next, blocks.count - begun)
+            blocks.copy(bytes, next..<(next + count), to: begun)
+            let filled = begun + count
+            let whole = DiskBlocks.roundedUp(filled)
+            blocks.zero(filled..<whole)
+            try file.write(blocks, 0..<whole, at: position - begun)
+            blocks.moveToStart(DiskBlocks.roundedDown(filled)..<filled)
+            position += count
+            next += count
+        }
+        if let error = injected.error { throw error }
+    }
+
+    func sync(_ failpoint: Failpoint) throws(DiskError) { try file.syncData(failpoint) }
+
+    /// Cuts off the space after the log's end, or data that was not acknowledged when a write failed. The segment is not written to
+    /// again.
+    func cut(to position: Int) throws(DiskError) { try file.truncate(to: position) }
+
+    mutating func wasRenamed(to path: String) { file.path = path }
+}

@@ -1,0 +1,75 @@
+// The columns of answers that are lists. The simple and the table format share them.
+
+import CLI
+import Formats
+import Protobuf
+
+enum MemberRows {
+    static let header = ["ID", "Status", "Name", "Peer Addrs", "Client Addrs", "Is Learner"]
+
+    static func of(_ list: MemberListResponse) -> [[String]] {
+        list.members.map { member in
+            [
+                member.id.hex, member.name.isEmpty ? "unstarted" : "started", member.name,
+                member.peerURLs.joined(separator: ","), member.clientURLs.joined(separator: ","),
+                String(member.isLearner),
+            ]
+        }
+    }
+}
+
+enum StatusRows {
+    static func header(_ form: AnswerForm) -> [String] {
+        ["Endpoint", "ID", "Version"]
+            + (form.tellsStorage
+                ? ["Storage Version", "DB Size", "In Use", "Percentage Not In Use", "Quota"] : ["DB Size"])
+            + ["Is Leader", "Is Learner", "Raft Term", "Raft Index", "Raft Applied Index", "Errors"]
+            + (form.tellsStorage ? ["Downgrade Target Version", "Downgrade Enabled"] : [])
+    }
+
+    static func of(_ statuses: [EndpointStatus], _ form: AnswerForm) -> [[String]] {
+        statuses.map { entry in
+            let status = entry.status
+            let id = status.header?.memberId ?? 0
+            let downgrade = status.downgradeInfo ?? DowngradeInfo()
+            return [entry.endpoint, id.hex, status.version]
+                + (form.tellsStorage
+                    ? [status.storageVersion, size(status.dbSize), size(status.dbSizeInUse), free(status), size(status.dbSizeQuota)]
+                    : [size(status.dbSize)])
+                + [
+                    String(status.leader == id), String(status.isLearner), String(status.raftTerm),
+                    String(status.raftIndex), String(status.raftAppliedIndex), status.errors.joined(separator: ", "),
+                ] + (form.tellsStorage ? [downgrade.targetVersion, String(downgrade.enabled)] : [])
+        }
+    }
+
+    private static func size(_ bytes: Int64) -> String { ByteSize.format(UInt64(clamping: bytes)) }
+
+    /// The free part of a store in per cent. An empty store has none.
+    private static func free(_ status: StatusResponse) -> String {
+        guard status.dbSize > 0 else { return "0%" }
+        let (hundredfold, isOver) = status.dbSizeInUse.multipliedReportingOverflow(by: 100)
+        return "\(100 - (isOver ? status.dbSizeInUse / (status.dbSize / 100) : hundredfold / status.dbSize))%"
+    }
+}
+
+enum HashRows {
+    static func header(_ form: AnswerForm) -> [String] { ["Endpoint", "Hash"] + (form.tellsStorage ? ["Hash Revision"] : []) }
+
+    static func of(_ hashes: [EndpointHashKV], _ form: AnswerForm) -> [[String]] {
+        hashes.map { [$0.endpoint, String($0.hash.hash)] + (form.tellsStorage ? [String($0.hash.hashRevision)] : []) }
+    }
+}
+
+enum SnapshotRow {
+    static func header(_ form: AnswerForm) -> [String] {
+        ["Hash", "Revision", "Total Keys", "Total Size"] + (form.tellsStorage ? ["Version"] : [])
+    }
+
+    static func of(_ status: SnapshotStatus, _ form: AnswerForm) -> [String] {
+        [
+            String(status.hash, radix: 16), String(status.revision), String(status.totalKeys),
+            ByteSize.format(UInt64(clamping: status.totalBytes)),
+        ] + (form.tellsStorage ? [status.version] : [])
+    }
+}

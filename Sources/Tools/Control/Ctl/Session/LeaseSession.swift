@@ -1,0 +1,30 @@
+// A lease that is kept alive while a command runs. Locks and candidacies are attached to it, so that they end with the command,
+// however it ends.
+
+import CoveyClient
+import Primitives
+import Protobuf
+
+struct LeaseSession: Sendable {
+    let client: Client
+    let id: Int64
+    private let keeping: Task<Void, Never>
+
+    init(_ client: Client, ttl: Int64) async throws(ClientError) {
+        let lease = try await client.leases.grant(LeaseGrantRequest(ttl: ttl), CallOptions(requireLeader: true))
+        self.client = client
+        id = lease.id
+        let keeper = LeaseKeeper(client, id: lease.id)
+        keeping = Task { while await keeper.renewed() != nil {} }
+    }
+
+    /// Returns when the lease is lost.
+    func lost() async { await keeping.value }
+
+    /// Revokes the lease at once instead of letting it expire. This also deletes its keys.
+    func end() async {
+        keeping.cancel()
+        // If nobody can be reached, the lease expires by itself.
+        _ = try? await client.leases.revoke(LeaseRevokeRequest(id: id), CallOptions(deadline: .after(.seconds(2))))
+    }
+}

@@ -1,0 +1,62 @@
+// Decides which release's output to imitate when the user has not chosen one: that of the member that answers. The member is asked
+// for its version once, and only when the output differs between releases.
+
+import Compatibility
+import CoveyClient
+import Primitives
+import Protobuf
+
+actor MemberLevel {
+    private let client: Client
+    private(set) var known: Level?
+
+    init(_ client: Client, chosen: Level?) {
+        self.client = client
+        known = chosen
+    }
+
+    /// A member that does not report its release counts as 3.5, whose answers all scripts understand.
+    func level(_ options: CallOptions) async -> Level {
+        if let known { return known }
+        // An error can be ignored here, because the command itself asks the same member next.
+        let status = try? await client.maintenance.status(StatusRequest(), options)
+        let level = MemberLevel.level(of: status.map { [$0.version] } ?? [])
+        known = level
+        return level
+    }
+
+    /// The lowest release counts, as it does for a cluster.
+    static func level(of versions: [String]) -> Level {
+        versions.compactMap { ClusterVersion($0) }.min().map(Level.least(for:)) ?? .usual
+    }
+}
+
+extension CtlSession {
+    /// For an existing answer: the member that gave it can be asked.
+    func form(of reply: Reply) async -> AnswerForm {
+        if let level = invocation.release.level { return .of(level) }
+        switch reply {
+        case .endpointStatus(let statuses): return .of(MemberLevel.level(of: statuses.map(\.status.version)))
+        case .endpointHealth(let checks):
+            guard style.format == .table, let alive = checks.first(where: \.isHealthy) else { return .of(.usual) }
+            return .of(await member.level(options(to: alive.endpoint)))
+        case .endpointHashKV(let hashes):
+            guard let first = hashes.first else { return .of(.usual) }
+            return .of(await member.level(options(to: first.endpoint)))
+        default: return reply.dependsOnRelease(style) ? await form(options) : .of(.usual)
+        }
+    }
+
+    func form(_ options: CallOptions) async -> AnswerForm { .of(await member.level(options)) }
+}
+
+extension Reply {
+    fileprivate func dependsOnRelease(_ style: OutputStyle) -> Bool {
+        switch (self, style.format) {
+        case (_, .fields), (.memberList, .table), (.watch, .json), (.alarms, .simple): true
+        case (.memberAdd(_, let answer), .simple): answer.member?.isLearner ?? false
+        case (.memberAdd, .json), (.memberRemove, .json), (.memberUpdate, .json), (.memberPromote, .json), (.memberList, .json): style.hex
+        default: false
+        }
+    }
+}

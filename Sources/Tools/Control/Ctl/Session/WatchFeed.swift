@@ -1,0 +1,104 @@
+// A watch that survives lost connections: when its stream breaks, it is opened again after the last revision that was seen.
+
+import CoveyClient
+import GRPC
+import Linux
+import Primitives
+import Protobuf
+
+actor WatchFeed {
+    private let client: Client
+    private var request: WatchCreateRequest
+    private var stream: RawStream<WatchRequest, WatchResponse>?
+    private var isOver = false
+    private var failures = 0
+    /// The first event, if it arrived during `begin`.
+    private var early: WatchResponse?
+    /// Called once each time the connection is lost.
+    private let lost: @Sendable (ClientError) -> Void
+
+    init(_ client: Client, _ request: WatchCreateRequest, lost: @escaping @Sendable (ClientError) -> Void = { _ in }) {
+        self.client = client
+        self.request = request
+        self.lost = lost
+    }
+
+    /// Returns when the server has confirmed or refused the watch.
+    func begin() async { early = await take(untilCreated: true) }
+
+    /// The next answer with events, with progress, or with the end of the watch. Nil after the end, and when the task is cancelled.
+    func next() async -> WatchResponse? {
+        if let answer = early {
+            early = nil
+            return answer
+        }
+        return await take(untilCreated: false)
+    }
+
+    private func take(untilCreated: Bool) async -> WatchResponse? {
+        while !isOver && !Task.isCancelled {
+            do throws(ClientError) {
+                guard let answer = try await opened().next() else {
+                    stream = nil
+                    continue
+                }
+                failures = 0
+                if answer.canceled || answer.compactRevision != 0 {
+                    isOver = true
+                    return answer.created ? refused(answer.cancelReason) : answer
+                }
+                note(answer)
+                // The confirmation itself is not reported.
+                if !answer.created { return answer }
+                if untilCreated { return nil }
+            } catch {
+                stream = nil
+                if error.is(EtcdError.noLeader) || isFinal(error) {
+                    isOver = true
+                    return refused("\(error)")
+                }
+                if failures == 0 { lost(error) }
+                failures += 1
+                // The loop's condition notices a cancellation.
+                try? await Task.sleep(for: .milliseconds(min(1000, 25 << min(failures, 6))))
+            }
+        }
+        return nil
+    }
+
+    /// The answer for a watch that was refused, which contains only the reason.
+    private func refused(_ reason: String) -> WatchResponse {
+        var answer = WatchResponse()
+        answer.canceled = true
+        answer.cancelReason = reason
+        return answer
+    }
+
+    /// Asks the server for its progress. The answer arrives like the others.
+    func requestProgress() async throws(ClientError) {
+        try await opened().send(WatchRequest(requestUnion: .progressRequest(WatchProgressRequest())))
+    }
+
+    private func isFinal(_ error: ClientError) -> Bool {
+        error.code == .permissionDenied || error.code == .invalidArgument || error.code == .unauthenticated
+    }
+
+    private func opened() async throws(ClientError) -> RawStream<WatchRequest, WatchResponse> {
+        if let stream { return stream }
+        let new = client.watches.open(CallOptions(requireLeader: true))
+        stream = new
+        try await new.send(WatchRequest(requestUnion: .createRequest(request)))
+        return new
+    }
+
+    private func note(_ answer: WatchResponse) {
+        if let last = answer.events.last?.kv?.modRevision {
+            request.startRevision = last + 1
+        } else if let revision = answer.header?.revision, revision > 0, request.startRevision <= revision, !isBehind(answer) {
+            request.startRevision = revision + 1
+        }
+    }
+
+    /// A confirmation names the store's revision, but does not mean that all events up to it were sent.
+    private func isBehind(_ answer: WatchResponse) -> Bool { answer.created && request.startRevision > 0 }
+}

@@ -1,0 +1,87 @@
+// Converts etcd's data directory in place, so that a server of ours continues as the same member with the same log, term and vote.
+// etcd's files are kept in `DATA/member.etcd`. This happens only on request (--import-etcd-data, `covey util import --in-place`).
+
+import Formats
+import Linux
+import Primitives
+import StateMachine
+import WAL
+
+enum InPlaceImport {
+    enum Outcome { case done, wasOurs, isEmpty }
+
+    /// `objection`: returns why this data must not be converted. It is asked before anything is changed.
+    static func run(
+        _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
+    ) throws(CtlFailure) -> Outcome {
+        if Disk.exists(data.formatFile) || !Disk.exists(EtcdDirectory.databasePath(data.root)) {
+            try settle(data)
+            return Disk.exists(data.formatFile) ? .wasOurs : .isEmpty
+        }
+        let began = Clock.monotonic()
+        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        // The process that held the lock until now may have done the work.
+        guard !Disk.exists(data.formatFile) else { return .wasOurs }
+        let site = try InPlaceSite(data, .fromEtcd, lock: lock)
+        let old = try EtcdImport(data.root, wal: data.wal)
+        let log = old.source.log
+        if let reason = objection(log.identity, try old.latestMembership()) { throw CtlFailure(.error, reason) }
+        try checkRoom(data, old.source)
+        let identity = [("member-id", "\(log.identity.member)"), ("cluster-id", "\(log.identity.cluster)")]
+        report(
+            "taking over the data directory that etcd wrote",
+            [("data-dir", data.root)] + identity + [("database-bytes", "\(old.source.database.fileBytes)")])
+        try site.keep()
+        let applied = try old.makeStore(data.store)
+        let kept = try site.finish()
+        keepLocked(old.source.database)
+        report(
+            "took over the data directory that etcd wrote; the old data is kept",
+            [("data-dir", data.root), ("kept", kept)] + identity + old.facts(entriesApplied: applied)
+                + [("took", "\((Clock.monotonic() - began) / 1_000_000)ms")])
+        return .done
+    }
+
+    /// Completes or undoes a conversion that was interrupted.
+    static func settle(_ data: DataDirectory) throws(CtlFailure) {
+        guard InPlaceSite.hasLeftovers(data) else { return }
+        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        try withExtendedLifetime(lock) { () throws(CtlFailure) in
+            try InPlaceSite.settle(data)
+            if !Disk.exists(data.formatFile) { try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(data.lockFile) } }
+        }
+    }
+
+    /// The new store needs about as much space as the database really uses, and the log is copied as well.
+    private static func checkRoom(_ data: DataDirectory, _ source: EtcdDirectory) throws(CtlFailure) {
+        guard let free = DiskSpace.freeBytes(data.root) else { return }
+        var neededBytes = source.database.fileBytes
+        try BuildSite.onDisk { () throws(DiskError) in
+            for name in try Disk.names(in: data.wal) where SegmentName(name) != nil { neededBytes += try Disk.size(data.wal + "/" + name) }
+        }
+        let needed = UInt64(neededBytes)
+        guard free < needed else { return }
+        throw CtlFailure(
+            .error, "\(data.root) has \(free >> 20) MiB free, and taking over what etcd wrote there may need \(needed >> 20) MiB",
+            advice: "Free some space, or build the new directory on another disk: covey util import \(data.root) --data-dir NEW")
+    }
+
+    /// An etcd that was started in the meantime waits for this lock, but the log it has read no longer belongs to it. So the lock
+    /// is held until this process ends.
+    private static func keepLocked(_ database: ImageFile) { _ = unsafe Unmanaged.passRetained(database) }
+}
+
+extension UtilProgram {
+    /// Called by a server before it opens its data directory. Returns nil when the server may go on, or why it may not. `isWanted`:
+    /// convert etcd's data. Without it, only an interrupted conversion is cleaned up.
+    package static func takeOver(
+        _ directory: String, wal: String?, isWanted: Bool, objection: (LogIdentity, Membership) -> String?,
+        report: (String, [(String, String)]) -> Void
+    ) -> String? {
+        let data = DataDirectory(directory, wal: wal)
+        do throws(CtlFailure) {
+            if isWanted { _ = try InPlaceImport.run(data, objection: objection, report: report) } else { try InPlaceImport.settle(data) }
+            return nil
+        } catch { return error.advice.isEmpty ? error.message : "\(error.message). \(error.advice)" }
+    }
+}

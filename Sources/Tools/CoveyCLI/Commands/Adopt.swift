@@ -1,0 +1,217 @@
+// `covey adopt`: a running cluster of etcd that no agent knows comes under care as it is.
+//
+//     look      members say who they are; each host tells what its server was started with
+//     draft     the inventory that describes it, what could not be found out, and what stands in the way (`AdoptionDraft`)
+//     --yes     hosts get agents and records (`Adoption`); no member is stopped, started or changed
+//
+// Until --yes nothing is written but the inventory, here. It may be run again at any time.
+
+import CLI
+import CoveyClient
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+
+extension Verb {
+    static let adopt = Verb(
+        Command(
+            "adopt", "ENDPOINT...", "take a running cluster of etcd into care, as it is and without a restart",
+            description: """
+                Asks the members who they are and their hosts what runs there, writes the inventory that describes the cluster, and shows
+                what it would do. With --yes hosts get agents beside their members, which keep running under their own units: health,
+                certificates, backups and replacement are looked after from then on. `covey migrate --to covey` is the next step, whenever
+                you like. The hosts need the package, and you root's ssh or --through. A cluster without TLS is taken as it is, and
+                needs no --cacert, --cert and --key; every status says that it is open.
+                Exit codes: 0 done or possible, 1 failed, 2 usage, 3 not possible as it is, 4 stopped midway.
+                """,
+            options: Options.usual + [
+                Option("name", .text, default: "main", "What the cluster is to be called; of an inventory that is there, its name counts."),
+                Option("cacert", .text, "The authority that the members' certificates for clients are checked by."),
+                Option("cert", .text, "A client's certificate; with users switched on, that of root."), Option("key", .text, "Its key."),
+                Option("through", .text, "A command that runs programs on a host instead of ssh. HOST in it stands for the member's name."),
+                Option("yes", .bool, "Do it."),
+            ])
+    ) { typed in
+        do { return try AdoptCommand(typed).run() } catch let error as FleetFailure {
+            Output.problem(error.text, of: "adopt")
+            return error.code
+        } catch {
+            Output.problem("\(error)", of: "adopt")
+            return 1
+        }
+    }
+}
+
+private struct AdoptCommand {
+    let values: OptionValues
+    let endpoints: [String]
+    let path: String
+    let credentials: Credentials
+
+    init(_ typed: ParsedCommand) throws(FleetFailure) {
+        values = typed.values
+        endpoints = typed.words.flatMap { $0.split(separator: ",").map(String.init) }
+        path = typed.values.text("file")
+        credentials = Credentials(
+            trustedCA: typed.values.text("cacert"), certificate: typed.values.text("cert"), key: typed.values.text("key"))
+        guard !endpoints.isEmpty else {
+            throw FleetFailure(code: 2, text: "name an endpoint of the cluster, such as https://10.0.0.11:2379")
+        }
+        // http:// is for members that have no certificates.
+        if !endpoints.allSatisfy({ $0.hasPrefix("http://") }) { try needCredentials() }
+    }
+
+    private func needCredentials() throws(FleetFailure) {
+        let missing = ["cacert", "cert", "key"].filter { values.text($0).isEmpty }
+        guard missing.isEmpty else {
+            throw FleetFailure(
+                code: 2,
+                text: "\(missing.map { "--" + $0 }.joined(separator: ", ")): members with TLS know their clients by certificates, and "
+                    + "this machine needs one; give what etcdctl is given. Without TLS the endpoints begin with http://")
+        }
+    }
+
+    func run() throws -> Int32 {
+        let there = KeyFile.exists(path) ? try InventoryFile.read(path).inventory : nil
+        let name = there?.name ?? values.text("name")
+        guard isPlainName(name) else { throw FleetFailure(code: 2, text: "\"\(name)\" is no name of a cluster") }
+        let draft = AdoptionDraft(name, try members())
+        if draft.clientsUseTLS { try needCredentials() }
+        let inventory = try there ?? written(draft)
+        show(draft, inventory, isOwn: there != nil)
+        guard draft.refusals.isEmpty else {
+            Output.problem("the cluster cannot be taken into care as it is. Nothing was changed on any host.", of: "adopt")
+            return 3
+        }
+        guard values.bool("yes") else {
+            Output.data("Nothing was changed on any host. Correct \(path) if you like, then type the same again with --yes.\n")
+            return 0
+        }
+        return try takeIntoCare(draft)
+    }
+
+    // MARK: Looking
+
+    private func members() throws -> [AdoptionDraft.Member] {
+        let answers = BlockingQueue<Result<[ClusterMember], ClientError>>()
+        var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
+        configuration.tls = credentials.tls
+        let client = try Client(configuration)
+        Task {
+            do throws(ClientError) { answers.push(.success(try await client.members())) } catch { answers.push(.failure(error)) }
+        }
+        let found = try answers.takeAll()?.first?.get() ?? []
+        client.close()
+        let door = HostDoor(through: values.text("through"))
+        return found.map { member in
+            var seen = AdoptionDraft.Member(
+                name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs, isLearner: member.isLearner)
+            do {
+                let host = Inventory.Host(name: member.name, address: seen.address, clientPort: 0, peerPort: 0)
+                let answer = try door.ask(host, ["adopt", "look"], .object([]))
+                let processes = (answer["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
+                // Several may share a host; without a name etcd is called default.
+                seen.process = processes.first { ($0.settings["name"] ?? "default") == member.name }
+                if seen.process == nil { seen.problem = "no server of that name runs on \(seen.address)" }
+            } catch { seen.problem = (error as? FleetFailure)?.text ?? "\(error)" }
+            return seen
+        }
+    }
+
+    // MARK: Showing
+
+    /// As a file of the operator's, to be corrected and kept.
+    private func written(_ draft: AdoptionDraft) throws -> Inventory {
+        let inventory: Inventory
+        do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(draft.text.utf8), path).inventory } catch {
+            let reasons = draft.refusals + error.lines
+            throw FleetFailure(
+                code: 3, text: "no inventory describes this cluster:\n" + reasons.map { "  \($0)\n" }.joined() + "Nothing was changed.")
+        }
+        // A draft has no hooks of its own, so these could only have been injected by a value that a host reported.
+        guard inventory.hooks.isEmpty else {
+            throw FleetFailure(code: 3, text: "what the hosts report would add hooks to the inventory. Nothing was changed.")
+        }
+        // What is refused may never become one: nothing is left behind that looks like a cluster.
+        if draft.refusals.isEmpty { try KeyFile.write(Array(draft.text.utf8), to: path, mode: 0o644) }
+        return inventory
+    }
+
+    private func show(_ draft: AdoptionDraft, _ inventory: Inventory, isOwn: Bool) {
+        if Output.isForPrograms.isMarked {
+            func list(_ lines: [String]) -> JSONValue { .array(lines.map { .string($0) }) }
+            let hosts = inventory.hosts.map { host in
+                JSONValue.object([
+                    .init("name", .string(host.name)), .init("endpoint", .string(host.clientURL)),
+                    .init("unit", host.unit.map { .string($0) } ?? .null), .init("isMember", .bool(host.role == .voter)),
+                ])
+            }
+            return Output.json([
+                "inventory": .string(path), "hosts": .array(hosts), "refusals": list(draft.refusals), "unknown": list(draft.unknown),
+                "remarks": list(draft.remarks),
+            ])
+        }
+        Output.data(isOwn ? "\(path) is there already, and is what counts\n" : "\(path):\n\n\(draft.text)\n")
+        let rows = inventory.hosts.map { host in
+            host.role == .spare
+                ? [host.name, host.clientURL, "-", "an agent; it has no member"]
+                : [host.name, host.clientURL, host.unit ?? "?", "an agent beside it; the member is not touched"]
+        }
+        Output.data(Columns.text([["HOST", "ENDPOINT", "RUN BY", "WHAT IS DONE"]] + rows))
+        for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
+            Output.data(lines.map { "\(mark) \($0)\n" }.joined())
+        }
+    }
+
+    // MARK: Doing
+
+    private func takeIntoCare(_ draft: AdoptionDraft) throws -> Int32 {
+        let file = try InventoryFile.read(path)
+        let inventory = file.inventory
+        if let unknown = inventory.voters.first(where: { $0.unit == nil }), inventory.engine.program != nil {
+            throw FleetFailure(
+                code: 3, text: "nobody knows which service runs the member of \(unknown.name): write unit: NAME.service at it in \(path)")
+        }
+        let command = FleetCommand(name: "adopt", words: [], values: values, file: file)
+        if !inventory.clientCA.isNone { try keepCredentials(command.folder) }
+        let door = HostDoor(through: values.text("through"))
+        let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
+        for host in inventory.voters {
+            let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }
+            _ = try door.ask(
+                host, ["adopt", "prepare"],
+                .object([
+                    .init("cluster", .string(inventory.name)), .init("folder", .string(AdoptionDraft.folder(inventory.name))),
+                    .init("files", .object(files.map { .init($0.key, .string($0.value)) })),
+                    .init("data", .array(data.map { .string($0) })),
+                ]))
+        }
+        let enrolled = try EnrollCommand(file: file, folder: command.folder, hosts: [], through: values.text("through"), release: "").run()
+        guard enrolled == 0 else { return enrolled }
+        return command.run { _, fleet throws(FleetFailure) in
+            try await fleet.wait(seconds: 30, "not all agents answer") {
+                await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster).count == fleet.inventory.hosts.count
+            }
+            try await fleet.carryOut(Adoption())
+            let isPod = fleet.inventory.voters.contains(where: \.isOnlyWatched)
+            let next = isPod ? "docs/kubernetes.md, Moving in" : "covey migrate --to covey"
+            fleet.events.tell("under care, as it is: covey status; to walk it onto Covey: \(next)")
+            return 0
+        }
+    }
+
+    /// The operator is who has been the operator so far.
+    private func keepCredentials(_ folder: StateFolder) throws {
+        try KeyFile.makeFolder(folder.client)
+        for (from, name, mode) in [
+            (credentials.trustedCA, "ca.crt", UInt32(0o644)), (credentials.certificate, "client.crt", 0o644),
+            (credentials.key, "client.key", 0o600),
+        ] {
+            try KeyFile.write(try KeyFile.read(from).bytes, to: "\(folder.client)/\(name)", mode: mode)
+        }
+    }
+}

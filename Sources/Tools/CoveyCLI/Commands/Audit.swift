@@ -1,0 +1,230 @@
+// `covey audit`: shows the audit logs of the hosts side by side. With --verify it checks their hash chains on this machine and
+// compares them with what this machine saw last time. It also reads a folder of files, on a host or copied from one.
+//
+// Exit codes: 0 all logs are intact, 1 a log is not intact or a host did not answer.
+
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+extension Verb {
+    static let audit = Verb.onFleet(
+        Command(
+            "audit", Options.inventory,
+            "show who did what to the cluster, from where, and with what result",
+            description: """
+                Each record contains the hash of the one before it. With --verify all records are checked here, and compared with what
+                this machine saw the last time. The first record that is wrong is named.
+                Exit codes: 0 all records are right, 1 one is not, or a host could not be asked.
+                """,
+            options: Options.usual + [
+                Option("verify", .bool, "Check the chains instead of showing records."),
+                Option("host", .text, "This host only."),
+                Option("op", .text, "Records of this operation only."),
+                Option("last", .unsigned(bits: 32), default: "50", "How many of the newest records to show for each host, at most 1000."),
+                Option(
+                    "dir", .text,
+                    "Read audit-*.log from this folder instead of asking agents. On a host it is /var/lib/covey-agent/NAME/audit."),
+            ]),
+        pointless: [.beside("verify", "op", "last"), .beside("dir", "host")],
+        alone: { typed in
+            let folder = typed.values.text("dir")
+            return folder.isEmpty ? nil : AuditCommand(typed.values).run(folder: folder)
+        }
+    ) { command, fleet throws(FleetFailure) in try await AuditCommand(command.values).run(fleet) }
+}
+
+private struct AuditCommand {
+    var verifies: Bool
+    var host: String
+    var operation: String
+    var last: Int
+    var asJSON: Bool
+
+    init(_ values: OptionValues) {
+        verifies = values.bool("verify")
+        host = values.text("host")
+        operation = values.text("op")
+        last = Int(clamping: values.integer("last"))
+        asJSON = values.text("output") == "json"
+    }
+
+    // MARK: Files
+
+    func run(folder: String) -> Int32 {
+        guard !AuditReading.segments(folder).isEmpty else {
+            Output.problem("\(folder) holds no audit log (audit-*.log)", of: "audit")
+            return 1
+        }
+        do throws(PKIError) {
+            if !verifies {
+                show([(folder, try AuditReading.last(folder, last))])
+                return 0
+            }
+            return tell([Found(host: folder, chain: try AuditReading.check(folder, nil))])
+        } catch {
+            Output.problem("\(error)", of: "audit")
+            return 1
+        }
+    }
+
+    // MARK: Hosts
+
+    func run(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+        let names = host.isEmpty ? fleet.inventory.hosts.map(\.name) : [try fleet.host(host).name]
+        return verifies ? await verify(fleet, names) : await list(fleet, names)
+    }
+
+    private func list(_ fleet: Fleet, _ names: [String]) async -> Int32 {
+        var read: [(String, [UInt8])] = []
+        var isComplete = true
+        let last = UInt32(clamping: last)
+        let answers = await names.sideBySide { name -> Result<AgentPB.ReadAuditResponse, FleetFailure> in
+            do throws(FleetFailure) {
+                let request = AgentPB.ReadAuditRequest(cluster: fleet.cluster, last: last)
+                return .success(try await fleet.agents.call(name, RPC.Agent.readAudit, request, seconds: 5))
+            } catch { return .failure(error) }
+        }
+        for (name, answer) in zip(names, answers) {
+            switch answer {
+            case .success(let answer): read.append((name, answer.data))
+            case .failure(let error):
+                isComplete = false
+                Output.problem("\(error)", of: "audit")
+            }
+        }
+        show(read)
+        return isComplete ? 0 : 1
+    }
+
+    private func show(_ logs: [(String, [UInt8])]) {
+        var records: [(time: Int64, number: UInt64, host: String, json: JSONValue)] = []
+        for (host, bytes) in logs {
+            for line in bytes.split(separator: 0x0a) {
+                // A line that does not match its hash is reported by --verify.
+                guard let json = AuditChain.read(line)?.json else {
+                    Output.problem("\(host): a record does not match its hash; see: covey audit --verify", of: "audit")
+                    continue
+                }
+                guard operation.isEmpty || json["op"]?.string == operation else { continue }
+                records.append((json["time"]?.int64 ?? 0, json["n"]?.uint64 ?? 0, json["host"]?.string ?? host, json))
+            }
+        }
+        records.sort { ($0.time, $0.host, $0.number) < ($1.time, $1.host, $1.number) }
+        if asJSON {
+            let list = JSONValue.array(records.map(\.json))
+            Output.json(["records": list])
+            return
+        }
+        var rows = [["TIME", "HOST", "N", "WHO", "FROM", "OPERATION", "STEP", "", "RESULT"]]
+        for record in records {
+            func text(_ name: String) -> String { record.json[name]?.string ?? "" }
+            let from = [text("identity"), text("from")].filter { !$0.isEmpty }.joined(separator: " ")
+            rows.append([
+                UTCTime.stamp(record.time), record.host, String(record.number), text("who"), from, text("op"), text("step"),
+                text("phase"), text("result") + reason(record.json),
+            ])
+        }
+        Output.data(rows.count == 1 ? "nothing is recorded\n" : Columns.text(rows))
+    }
+
+    private func reason(_ json: JSONValue) -> String {
+        let gates = (json["overrides"]?.array ?? []).compactMap(\.string)
+        return gates.isEmpty ? "" : "; overridden: \(gates.joined(separator: ", ")), because: \(json["reason"]?.string ?? "")"
+    }
+
+    // MARK: Chains
+
+    private struct Found {
+        var host: String
+        var chain: AuditChain
+        var failure: String?
+        /// What this machine knows about the log apart from its records.
+        var news: String?
+        var remarks: [String] { chain.remarks + [news].compactMap(\.self) }
+    }
+
+    private func verify(_ fleet: Fleet, _ names: [String]) async -> Int32 {
+        guard let folder = fleet.identity.folder else { unreachable("audits are an operator's") }
+        let memory = AuditMemory(folder)
+        var found: [Found] = []
+        for name in names {
+            do throws(FleetFailure) {
+                found.append(try await check(fleet, name, memory))
+            } catch { found.append(Found(host: name, chain: AuditChain(), failure: error.text)) }
+        }
+        memory.remember(found.filter { $0.failure == nil && $0.chain.broken == nil }.map { ($0.host, $0.chain) })
+        return tell(found)
+    }
+
+    private func check(_ fleet: Fleet, _ host: String, _ memory: AuditMemory) async throws(FleetFailure) -> Found {
+        let chain = try await read(fleet, host, memory.anchor(host))
+        guard chain.broken != nil, memory.wasEnrolledAgain(host) else { return Found(host: host, chain: chain) }
+        let anew = try await read(fleet, host, nil)
+        guard anew.broken == nil, let before = memory.anchor(host) else { return Found(host: host, chain: chain) }
+        return Found(
+            host: host, chain: anew,
+            news: "the log begins anew: the host was enrolled again, and \(before.record + 1) records that were seen before are gone")
+    }
+
+    private func read(_ fleet: Fleet, _ host: String, _ anchor: AuditChain.Anchor?) async throws(FleetFailure) -> AuditChain {
+        var chain = AuditChain(of: .init(host: host, cluster: fleet.cluster), anchor: anchor)
+        var request = AgentPB.ReadAuditRequest(cluster: fleet.cluster)
+        var segment: [UInt8] = []
+        while true {
+            let answer: AgentPB.ReadAuditResponse = try await fleet.agents.call(host, RPC.Agent.readAudit, request)
+            segment += answer.data
+            if answer.isEnd || answer.nextSegment != answer.segment {
+                if !(answer.isEnd && answer.data.isEmpty && segment.isEmpty) {
+                    chain.take(segment: answer.segment, segment, isLast: answer.isEnd)
+                }
+                segment = []
+            }
+            if answer.isEnd { break }
+            request.segment = answer.nextSegment
+            request.offset = answer.nextOffset
+        }
+        chain.end()
+        return chain
+    }
+
+    private func tell(_ found: [Found]) -> Int32 {
+        let isGood = found.allSatisfy { $0.failure == nil && $0.chain.broken == nil }
+        if asJSON {
+            let hosts = found.map { found in
+                JSONValue.object([
+                    .init("host", .string(found.host)), .init("holds", .bool(found.failure == nil && found.chain.broken == nil)),
+                    .init("records", .number(found.chain.count)), .init("first", .number(found.chain.first ?? 0)),
+                    .init("head", .string(found.chain.head ?? "")),
+                    .init("broken", found.chain.broken.map { .string("\($0)") } ?? .null),
+                    .init("failure", found.failure.map { .string($0) } ?? .null),
+                    .init("remarks", .array(found.remarks.map { .string($0) })),
+                ])
+            }
+            Output.json(["hosts": .array(hosts)])
+            return isGood ? 0 : 1
+        }
+        for found in found {
+            let chain = found.chain
+            if let failure = found.failure {
+                Output.data("\(found.host)  NOT READ  \(failure)\n")
+            } else if let broken = chain.broken {
+                Output.data("\(found.host)  BROKEN  \(broken)\n")
+                Output.data("  the records before it are intact; keep the files as they are, and find out who was root there\n")
+            } else if chain.first == nil {
+                Output.data("\(found.host)  intact  nothing is recorded yet\n")
+            } else {
+                let begin = chain.first.map { $0 > 0 ? ", from record \($0) on" : "" } ?? ""
+                Output.data("\(found.host)  intact  \(chain.count) records\(begin), the last one \(chain.head?.prefix(12) ?? "")\n")
+            }
+            for remark in found.remarks { Output.data("  - \(remark)\n") }
+            if chain.torn > 0 { Output.data("  - \(chain.torn) bytes of an unfinished record at the end\n") }
+        }
+        return isGood ? 0 : 1
+    }
+}

@@ -1,0 +1,118 @@
+// `covey backup now`: asks the host whose turn it is for a full backup, and waits until the backup is verified or has failed.
+
+import BackupModel
+import CLI
+import Crypto
+import Linux
+import Operations
+import Planner
+import Primitives
+
+extension Verb {
+    static let backUpNow = Verb.onFleet(
+        Command(
+            "now", Options.inventory, "take a full backup, and wait until a trial restore has proven it",
+            options: Options.usual + [
+                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues if this command gives up.")
+            ]
+        )
+    ) { command, fleet throws(FleetFailure) in
+        let (taker, before) = try await fleet.backupTaker()
+        let authorities = try command.sealedAuthorities()
+        try await fleet.hold(BackUpNow.name, []) { held throws(FleetFailure) in
+            do throws(FleetFailure) {
+                if let authorities { for host in held.hosts { try await fleet.order(authorities, held, on: host) } }
+                try await fleet.order(BackUpNow(), held, on: taker)
+            } catch {
+                // Nothing is left unfinished that somebody would have to continue.
+                throw FleetFailure(code: 3, text: error.text)
+            }
+        }
+        fleet.events.tell(taker, "takes a backup")
+        let news = BackupNews(before)
+        try await fleet.wait(
+            seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not proven", every: .milliseconds(500)
+        ) {
+            // An agent may briefly not answer; it is asked again.
+            guard let json = try? await fleet.ask(AskForBackups(), of: taker), let report = BackupReport(json) else { return false }
+            return news.saw(report) { fleet.events.tell(taker, $0) }
+        }
+        let failures = news.failures
+        guard failures.isEmpty else { throw FleetFailure(text: failures.joined(separator: "\n")) }
+        return 0
+    }
+}
+
+extension FleetCommand {
+    /// The authorities, sealed to the recipients of backups; nil when this machine does not have them or there are no recipients.
+    /// Every later backup includes them.
+    fileprivate func sealedAuthorities() throws(FleetFailure) -> KeepAuthorities? {
+        let recipients = (inventory.backup?.recipients ?? []).compactMap { Recipient($0) }
+        guard !recipients.isEmpty, FleetAuthorities.areHere(folder) else { return nil }
+        do throws(PKIError) {
+            return KeepAuthorities(sealed: AuthorityArchive.sealed(try AuthorityArchive.files(of: folder), to: recipients))
+        } catch { throw FleetFailure(text: "\(error)") }
+    }
+}
+
+extension Fleet {
+    /// The host whose turn it is, and the state of its backups.
+    fileprivate func backupTaker() async throws(FleetFailure) -> (host: String, report: BackupReport) {
+        guard inventory.backup != nil else {
+            throw FleetFailure(code: 3, text: "the inventory names no target for backups; add one: spec.backup.targets")
+        }
+        var last = "no agent answers"
+        for host in inventory.hosts {
+            do throws(FleetFailure) {
+                guard let report = BackupReport(try await ask(AskForBackups(), of: host.name)) else {
+                    last = "no host takes backups yet; if the inventory has just been given targets: covey apply"
+                    continue
+                }
+                if report.isTaking { return (host.name, report) }
+            } catch { last = error.text }
+        }
+        throw FleetFailure(code: 3, text: last)
+    }
+}
+
+/// The progress of a backup since it was requested.
+private final class BackupNews: Sendable {
+    private struct State: Sendable {
+        var phase = ""
+        var failures: [String] = []
+    }
+
+    private let before: BackupReport
+    private let state = Mutex(State())
+    var failures: [String] { state.withLock { $0.failures } }
+
+    init(_ before: BackupReport) { self.before = before }
+
+    /// True when every target has either a new verified backup or an error.
+    func saw(_ report: BackupReport, tell: (String) -> Void) -> Bool {
+        let isNew = state.withLock { state in
+            defer { state.phase = report.phase }
+            return state.phase != report.phase
+        }
+        if isNew && report.phase != "idle" { tell(report.phase) }
+        var (open, failures) = (false, [String]())
+        for target in report.targets {
+            let old = before.targets.first { $0.name == target.name }
+            if let verified = target.verified, verified != old?.verified { continue }
+            if let trouble = target.trouble, target.failures != old?.failures {
+                failures.append("\(target.name): \(trouble)")
+            } else {
+                open = true
+            }
+        }
+        guard !open else { return false }
+        for target in report.targets {
+            if let verified = target.verified, verified != before.targets.first(where: { $0.name == target.name })?.verified {
+                tell("\(verified.short) is in \(target.name), verified")
+            }
+        }
+        let found = failures
+        state.withLock { $0.failures = found }
+        return true
+    }
+}

@@ -1,0 +1,280 @@
+// `covey backup`: lists the backups in the targets, extracts keys and whole snapshots, verifies backups, and deletes old ones. All
+// commands except `now` work on the target alone, because the cluster may no longer exist.
+
+import Backup
+import BackupModel
+import BackupTargets
+import CLI
+import Crypto
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Primitives
+import Protobuf
+
+extension Verb {
+    static let listBackups = onTargets(
+        Command("ls", "", "list backups, and up to when changes are saved", options: place)
+    ) { try $0.list() }
+
+    static let getBackup = onTargets(
+        Command(
+            "get", "[BACKUP]", "print keys from a backup, or write it as a snapshot file",
+            description: """
+                BACKUP is `latest`, a revision, or a name as `covey backup ls` prints it. With --at or --revision, the newest backup from
+                before that point is taken, and later changes are added up to it. The file that --to writes can be restored with `covey
+                util snapshot restore` or etcdutl.
+                """,
+            options: place + [
+                Options.backupIdentity, Option("key", .text, "Print this key."),
+                Option("prefix", .text, "Print all keys with this prefix."),
+                Option("to", .text, "Write everything to this snapshot file instead of printing keys."),
+                Option("inventory", .bool, "Print only the inventory that the cluster had."), scratch,
+            ] + Options.backupMoment),
+        pointless: [
+            .beside("to", "key", "prefix", "scratch"), .beside("at", "revision"), .beside("key", "prefix"),
+            .beside("inventory", "key", "prefix", "to", "scratch"),
+        ]
+    ) { try $0.get() }
+
+    static let verifyBackup = onTargets(
+        Command(
+            "verify", "[BACKUP]", "prove a backup: start a member on it, and compare it with what the cluster recorded",
+            description: "With a recipient's key, on any machine. The cluster does the same with each backup it takes.",
+            options: place + [Options.backupIdentity, scratch])
+    ) { try $0.verify() }
+
+    static let pruneBackups = onTargets(
+        Command(
+            "prune", "", "remove backups that the inventory's retention no longer keeps",
+            description: "The host that takes backups also does this, after each verified backup.",
+            options: place + [Option("dry-run", .bool, "Only show what would be removed.")])
+    ) { try $0.prune() }
+
+    private static let place =
+        [Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory that names the targets.")] + Options.backupPlace
+        + [Option("cluster", .text, "Only backups of this cluster, when --target is a place.")]
+    private static let scratch = Option("scratch", .text, default: "/var/tmp", "Folder with space for a temporary copy of the data.")
+
+    private static func onTargets(
+        _ definition: Command, pointless: [Pointless] = [], _ act: @escaping @Sendable (BackupDesk) throws -> Int32
+    ) -> Verb {
+        Verb(definition, pointless: pointless) { typed in
+            do { return try act(try BackupDesk(typed)) } catch {
+                Output.problem("\(error)", of: typed.name)
+                return 1
+            }
+        }
+    }
+}
+
+private typealias Unclear = BackupSource.Unclear
+
+/// One command, and the targets it works on.
+private struct BackupDesk {
+    let command: ParsedCommand
+    let inventory: Inventory?
+    let source: BackupSource
+    var targets: [TargetSettings] { source.targets }
+    var cluster: String? { source.cluster }
+
+    init(_ command: ParsedCommand) throws {
+        self.command = command
+        let isTyped = BackupSource.typed(command.values) != nil
+        inventory = isTyped ? nil : try InventoryFile.read(command.values.text("file")).inventory
+        source = try BackupSource(command.values, inventory)
+    }
+
+    private func given(_ name: String) -> String? { command.values.text(name).isEmpty ? nil : command.values.text(name) }
+
+    // MARK: ls
+
+    func list() throws -> Int32 {
+        var listing = Listing(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "OPENED BY", "TARGET"])
+        var lines: [String] = []
+        for settings in targets {
+            let contents = try BackupArchive(Targets.open(settings)).contents(of: cluster)
+            for manifest in contents.manifests.sorted(by: { $0.name.taken < $1.name.taken }) {
+                listing.add(
+                    [
+                        manifest.name.short, "\(manifest.name.taken)", "\(manifest.facts.keys)",
+                        ByteSize.format(UInt64(clamping: manifest.stored.bytes)),
+                        manifest.state.word, manifest.isSealed ? "\(manifest.recipients.count) keys" : "everybody", settings.name,
+                    ],
+                    ["target": .string(settings.name), "manifest": manifest.json])
+                if case .suspect(let why) = manifest.state { lines.append("\(manifest.name.short) is suspect: \(why)") }
+            }
+            if let history = contents.newestHistory, let chain = try? contents.chain(.newest, in: history) {
+                let until = contents.known[history]?.moment
+                let last = chain.segments.last?.complete
+                lines.append(
+                    "\(settings.name): \(history.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
+                        + ([until, last].compactMap { $0 }.max().map { ", any moment up to \($0)" } ?? ""))
+            }
+            lines += contents.unreadable.map { "\(settings.name): \($0)" }
+            for name in contents.incomplete { lines.append("\(settings.name): \(name.short) is being taken, or was interrupted") }
+        }
+        if command.values.asJSON {
+            Output.json(["backups": listing.json, "notes": .array(lines.map { .string($0) })])
+            return 0
+        }
+        Output.data(listing.isEmpty ? "no backups\n" : listing.text)
+        for line in lines { Output.data(line + "\n") }
+        return 0
+    }
+
+    // MARK: get
+
+    func get() throws -> Int32 {
+        let (archive, contents) = try source.open()
+        let chain = try source.chain(contents, command.words.first) { try $0.chain(.backup(try $0.find("latest").name)) }
+        if case .suspect(let why) = chain.base.state { Output.error("this backup is suspect: \(why)\n") }
+        let identities = try source.identities()
+        if command.values.bool("inventory") {
+            let files = try archive.operatorFiles(of: chain.base, with: identities)
+            guard let file = files.first(where: { $0.name == BundledFile.inventory }) else {
+                throw Unclear(description: "\(chain.base.name.short) contains no inventory")
+            }
+            let stored = String(decoding: file.bytes, as: UTF8.self)
+            let text = InventoryFile.disablingHooks(in: stored)
+            if text != stored {
+                Output.error("Lines that may define hooks are commented out, because hooks run on this machine. Review them first.\n")
+            }
+            if command.values.asJSON { Output.json(["inventory": .string(text)]) } else { Output.data(text) }
+            return 0
+        }
+        if let path = given("to") {
+            guard !KeyFile.exists(path) else { throw Unclear(description: "\(path) exists; choose another name, or remove it") }
+            let restored = try archive.restore(chain, with: identities, to: path)
+            if command.values.asJSON {
+                Output.json([
+                    "file": .string(path), "cluster": .string(chain.base.name.history.cluster), "revision": .number(restored.revision),
+                    "moment": .string("\(restored.moment)"),
+                ])
+            }
+            Output.error("\(path): \(chain.base.name.history.cluster) at revision \(restored.revision), of \(restored.moment)\n")
+            return 0
+        }
+        return try inScratch { path in
+            let restored = try archive.restore(chain, with: identities, to: path)
+            return try show(path, restored.revision)
+        }
+    }
+
+    private func show(_ path: String, _ revision: Int64) throws -> Int32 {
+        var (start, end): ([UInt8], [UInt8]?) = ([], nil)
+        if let key = given("key") {
+            start = Array(key.utf8)
+            end = start + [0]
+        } else if let prefix = given("prefix") {
+            start = Array(prefix.utf8)
+            end = keyAfter(prefix: start)
+        }
+        let pairs = try SnapshotPairs.read(try DatabaseFile(path), from: start, to: end)
+        if command.values.asJSON {
+            // The same form as `covey ctl get -o json`.
+            Output.json([
+                "revision": .number(revision), "count": .number(pairs.count),
+                "kvs": .array(
+                    pairs.map { pair in
+                        .object([
+                            .init("key", .string(Base64.encode(pair.key))), .init("create_revision", .number(pair.createRevision)),
+                            .init("mod_revision", .number(pair.modRevision)), .init("version", .number(pair.version)),
+                            .init("value", .string(Base64.encode(pair.value))), .init("lease", .number(pair.lease)),
+                        ])
+                    }),
+            ])
+            return 0
+        }
+        for pair in pairs {
+            Output.data(String(decoding: pair.key, as: UTF8.self) + "\n" + String(decoding: pair.value, as: UTF8.self) + "\n")
+        }
+        if pairs.isEmpty { Output.error("no such key at revision \(revision)\n") }
+        return 0
+    }
+
+    // MARK: verify, prune
+
+    func verify() throws -> Int32 {
+        let (archive, contents) = try source.open()
+        let manifest = try contents.find(command.words.first ?? "latest")
+        let identities = try source.identities()
+        guard let program = MemberProcess.ownProgram() else { throw Unclear(description: "cannot find this program in /proc") }
+        return try inScratch { path in
+            let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
+            let trial = TrialRestore(program: program, folder: path + ".trial")
+            let outcome = try waiting { () async throws(TrialRestore.Failure) in
+                try await trial.run(
+                    restored.path, revision: manifest.facts.revision, compactRevision: manifest.facts.compactRevision,
+                    usesAuth: manifest.facts.usesAuth)
+            }
+            let isGood = outcome.keys == manifest.facts.keys && manifest.facts.hashKV.map { $0 == outcome.hash } ?? true
+            if command.values.asJSON {
+                Output.json([
+                    "backup": .string(manifest.name.short), "isGood": .bool(isGood), "revision": .number(restored.revision),
+                    "keys": .number(outcome.keys), "hashKV": .number(outcome.hash), "expectedKeys": .number(manifest.facts.keys),
+                    "expectedHashKV": manifest.facts.hashKV.map { .number($0) } ?? .null,
+                ])
+            }
+            Output.data(
+                "\(manifest.name.short): opened, and a member started on it: revision \(restored.revision), \(outcome.keys) keys, "
+                    + "hash \(String(outcome.hash, radix: 16))\n")
+            if !isGood {
+                Output.error(
+                    "it differs: the cluster had \(manifest.facts.keys) keys, hash \(String(manifest.facts.hashKV ?? 0, radix: 16))\n"
+                )
+            }
+            return isGood ? 0 : 1
+        }
+    }
+
+    func prune() throws -> Int32 {
+        let dryRun = command.values.bool("dry-run")
+        guard let order = inventory?.backup else { throw Unclear(description: "the inventory says what to keep; name it: -f FILE") }
+        var facts: [JSONValue] = []
+        for settings in targets {
+            let target = try Targets.open(settings)
+            guard let history = try BackupArchive(target).contents(of: cluster).newestHistory else { continue }
+            let now = Moment(nanoseconds: Int64(Clock.wall()))
+            let result = try Pruning.run(target, history, order.retention, now: now, reallyRemoves: !dryRun)
+            facts.append(
+                .object([
+                    .init("target", .string(settings.name)), .init("backups", .array(result.backups.map { .string($0.short) })),
+                    .init("filesWithChanges", .number(result.segments)), .init("refusal", result.refusal.map { .string("\($0)") } ?? .null),
+                ]))
+            if let refusal = result.refusal {
+                Output.data("\(settings.name): nothing removed: \(refusal)\n")
+                continue
+            }
+            for name in result.backups { Output.data("\(settings.name): \(name.short)\(dryRun ? " would go" : " removed")\n") }
+            Output.data(
+                "\(settings.name): \(result.backups.count) backups and \(result.segments) files with changes"
+                    + (dryRun ? " would go\n" : " removed\n")
+            )
+        }
+        if command.values.asJSON { Output.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }
+        return 0
+    }
+
+    // MARK: Parts
+
+    /// Blocks this thread, which has nothing else to do.
+    private func waiting<Value: Sendable, Failure: Error>(
+        _ body: @escaping @Sendable () async throws(Failure) -> Value
+    ) throws(Failure) -> Value {
+        let queue = BlockingQueue<Result<Value, Failure>>()
+        Task {
+            do throws(Failure) { queue.push(.success(try await body())) } catch { queue.push(.failure(error)) }
+        }
+        guard let result = queue.takeAll()?.first else { unreachable("the queue is not closed") }
+        return try result.get()
+    }
+
+    private func inScratch<Result>(_ body: (String) throws -> Result) throws -> Result {
+        let path = command.values.text("scratch") + "/covey-backup-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
+        defer { _ = unsafe unlink(path) }
+        return try body(path)
+    }
+}

@@ -1,0 +1,89 @@
+// The part of `covey doctor` that checks certificates: those of members, of agents, and on the operator's machine.
+
+import Operations
+import Planner
+import Protobuf
+
+extension FleetCommand {
+    func certificateChecks(
+        _ fleet: Fleet, _ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64
+    ) -> [AgentPB.Check] {
+        let rules = RenewalRules(inventory, host)
+        let renewsItself = LeafKind.inUse(inventory).allSatisfy {
+            !$0.authority.settings(inventory).holders.isEmpty || GivenLeaf.folder($0, inventory) != nil
+        }
+        var checks = agent.certificates.map { leaf in
+            let age = rules.age(leaf.notBefore, leaf.notAfter, now: now)
+            let failed = agent.isRenewalFailing
+            let verdict: AgentPB.Check.Verdict
+            if !leaf.problem.isEmpty || age == .ending || age == .expired {
+                verdict = .fail
+            } else {
+                let isTold = leaf.isExternal ? age == .due || failed : age == .due && (!renewsItself || failed)
+                verdict = isTold ? .warn : .pass
+            }
+            let evidence = leaf.problem.isEmpty ? "valid for \(CertificateNews.span(leaf.notAfter - now))" : leaf.problem
+            let isRepair = !leaf.problem.isEmpty || age == .expired
+            return AgentPB.Check(
+                name: "certs.\(leaf.name)", verdict: verdict,
+                evidence: evidence + (failed ? "; renewal \(agent.renewal)" : ""),
+                remedy: verdict == .pass
+                    ? ""
+                    : given(leaf).map { CertificateNews.remedy(leaf.name, $0, host) }
+                        ?? "covey certs \(isRepair ? "repair" : "renew") \(host)")
+        }
+        for role in HeldAuthority.allCases where role.holders(inventory).contains(host) {
+            let held = agent.authorities.first { $0.name == role.rawValue }
+            let isGood = fleet.holders.isGood(held, role)
+            let lack = held.map {
+                $0.problem.isEmpty ? "its issuing authority was certified by another one" : "its issuing authority \($0.problem)"
+            }
+            checks.append(
+                AgentPB.Check(
+                    name: "certs.holder.\(role.rawValue)", verdict: isGood ? .pass : .warn,
+                    evidence: isGood ? "holds an issuing authority" : lack ?? "should hold an issuing authority and does not",
+                    remedy: isGood ? "" : "covey ca distribute -f \(file.path)"))
+        }
+        return checks
+    }
+
+    /// Checks the identity of an agent, whether its host has a member or is a spare.
+    func identityCheck(_ host: String, _ agent: AgentPB.ObserveResponse, _ now: Int64) -> AgentPB.Check? {
+        guard let own = agent.agentCertificate else { return nil }
+        let age = AgentIdentity.rules(inventory, host).age(own.notBefore, own.notAfter, now: now)
+        let failed = agent.isAgentRenewalFailing
+        let renewsItself = !HeldAuthority.agent.holders(inventory).isEmpty
+        let verdict: AgentPB.Check.Verdict =
+            !own.problem.isEmpty || age == .ending || age == .expired
+            ? .fail : age == .due && (!renewsItself || failed) ? .warn : .pass
+        return AgentPB.Check(
+            name: "certs.agent", verdict: verdict,
+            evidence: (own.problem.isEmpty ? "valid for \(CertificateNews.span(own.notAfter - now))" : own.problem)
+                + (failed ? "; renewal \(agent.agentRenewal)" : ""),
+            remedy: verdict == .pass ? "" : own.problem.isEmpty ? "covey certs renew \(host)" : AgentIdentity.wayBack(host))
+    }
+
+    /// Checks the operator's own certificates and the authorities on this machine, because they expire as well.
+    func operatorChecks(_ fleet: Fleet, _ now: Int64) -> [AgentPB.Check] {
+        let own = operatorCertificates(fleet).map { own in
+            let left = own.leaf.notAfter - now
+            return AgentPB.Check(
+                name: "certs.operator.\(own.name)", verdict: left > 0 ? .pass : .fail,
+                evidence: left > 0 ? "valid for \(CertificateNews.span(left))" : "has expired",
+                remedy: left > 0 ? "" : "any command renews it: covey certs ls -f \(file.path)")
+        }
+        let warning = AgentIdentity.lifetime
+        return own
+            + HeldAuthority.allCases.compactMap { role in
+                guard let left = fleet.identity.authorities?.own(role).map({ $0.certificate.notAfter - now }) else { return nil }
+                let remedy =
+                    role == .agent
+                    ? "before it ends: move agent-ca.crt and agent-ca.key out of \(fleet.authorities.folder.pki), "
+                        + "type `covey agent release` on each host, then covey enroll HOST --release TOKEN"
+                    : "certificates end with it: plan for another cluster, or an authority of your own that lives longer (mode: files)"
+                return AgentPB.Check(
+                    name: "certs.ca.\(role.rawValue)", verdict: left > warning ? .pass : .warn,
+                    evidence: "valid for \(CertificateNews.span(left))", remedy: left > warning ? "" : remedy)
+            }
+    }
+}

@@ -1,0 +1,55 @@
+// `covey decommission`: removes a host from the cluster, or ends the whole cluster. Data is set aside, not deleted.
+
+import CLI
+import Operations
+import Protobuf
+
+extension Verb {
+    static let decommission = Verb.onFleet(
+        Command(
+            "decommission", "[HOST]",
+            "take a host out of the cluster, or end the cluster. Data is set aside, not deleted",
+            options: Options.usual + Options.leaving + [
+                Option("cluster", .bool, "End the whole cluster."),
+                Option("confirm", .text, "The cluster's name, to confirm."),
+            ]),
+        pointless: [
+            .without("cluster", "confirm"),
+            .beside("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "budget", "override", "reason"),
+        ]
+    ) { command, fleet throws(FleetFailure) in
+        if command.values.bool("cluster") {
+            guard command.values.text("confirm") == fleet.cluster else {
+                throw FleetFailure(code: 2, text: "this ends the cluster; confirm it: --confirm \(fleet.cluster)")
+            }
+            try await fleet.hold("decommission", ["--cluster"], needsAll: true) { held throws(FleetFailure) in
+                try await fleet.endCluster(held)
+            }
+            return 0
+        }
+        guard let name = command.words.first, command.words.count == 1 else {
+            throw FleetFailure(code: 2, text: "name a host, or use --cluster")
+        }
+        if await fleet.look().ledger?.members.contains(where: { $0.name == name }) == true {
+            return try await command.changeMembers(fleet, removing: [name])
+        }
+        throw FleetFailure(code: 3, text: "\(name) is not a member; nothing of the cluster runs there")
+    }
+}
+
+extension Fleet {
+    fileprivate func endCluster(_ held: Held) async throws(FleetFailure) {
+        let view = await look()
+        let names = view.ledger?.members.map(\.name) ?? []
+        let leader = names.filter { view.members[$0]?.facts?.isLeader == true }
+        for name in names.filter({ !leader.contains($0) }) + leader {
+            try await control(held, [name], [.stop, .disable, .mask])
+            try await waitUntilDown(name)
+            events.tell(name, "stopped; data: \(try await setAside(held, name, "retired"))")
+        }
+        for name in held.hosts {
+            let request = AgentPB.WriteLedgerRequest(header: held.header(cluster, "retire"))
+            let _: AgentPB.StepResponse = try await agents.call(name, RPC.Agent.writeLedger, request, isSafe: false)
+        }
+    }
+}

@@ -1,0 +1,80 @@
+// `covey doctor`: lists everything that is wrong, and how to repair it.
+
+import CLI
+import Linux
+import Operations
+import Planner
+import Protobuf
+
+extension Verb {
+    static let doctor = Verb.onFleet(
+        Command("doctor", Options.inventory, "list everything that is wrong and how to repair it", options: Options.usual)
+    ) { command, fleet in await command.doctor(fleet) }
+}
+
+extension FleetCommand {
+    fileprivate func doctor(_ fleet: Fleet) async -> Int32 {
+        let view = await fleet.look()
+        var found = await checks(fleet, view.agents)
+        func add(
+            _ host: String, _ name: String, _ isGood: Bool, _ evidence: String, _ remedy: String, warn: Bool = false
+        ) {
+            let verdict: AgentPB.Check.Verdict = isGood ? .pass : warn ? .warn : .fail
+            found.append(
+                (host, AgentPB.Check(name: name, verdict: verdict, evidence: evidence, remedy: isGood ? "" : remedy)))
+        }
+        let now = Int64(Clock.wall() / 1_000_000_000)
+        for member in view.ledger?.members ?? [] {
+            let health = view.members[member.name]
+            add(
+                member.name, "member.health", health?.isHealthy == true, health.map { $0.health.text } ?? "not asked",
+                "on \(member.name): journalctl -u covey-server@\(inventory.name)")
+            guard let agent = view.agents[member.name] else { continue }
+            found += certificateChecks(fleet, member.name, agent, now).map { (member.name, $0) }
+            add(
+                member.name, "inventory", agent.inventoryDigest == inventory.digest.hex,
+                "digest \(agent.inventoryDigest.prefix(12))",
+                "covey apply -f \(file.path)", warn: true)
+            for one in agent.differences {
+                add(
+                    member.name, "host.differs", false, one.sentence, one.remedy.isEmpty ? "covey apply -f \(file.path)" : one.remedy,
+                    warn: true)
+            }
+            if agent.differences.isEmpty { add(member.name, "host.differs", true, "as the inventory says", "") }
+            // Whose data it is the agent was asked already.
+            found += agent.troubles.filter { $0.name != Trouble.foreignData.rawValue }.map { (member.name, $0) }
+            let isMissed = !agent.hasData && !Trouble.isDataAway(by: agent.operation, agent.unit)
+            if member.wasStarted && isMissed && agent.troubles.isEmpty {
+                add(member.name, Trouble.data.rawValue, false, Trouble.data.text, "covey member rebuild \(member.name)")
+            }
+        }
+        found += operatorChecks(fleet, now).map { ("operator", $0) }
+        for (host, agent) in view.agents.sorted(by: { $0.key < $1.key }) {
+            if let check = identityCheck(host, agent, now) { found.append((host, check)) }
+            if let operation = agent.operation, operation.state == "open" {
+                add(
+                    host, "operation", false, "\(operation.id) has not ended", "covey op resume \(operation.id)",
+                    warn: true)
+            }
+            for slot in agent.slots where slot.isUsed {
+                add(host, "slot \(slot.name)", slot.problem.isEmpty, slot.problem, "covey restart \(host), with the right program")
+            }
+            add(
+                host, "slot.runs", agent.slot.isEmpty || agent.slot == agent.runningSlot || agent.unit?.active != "active",
+                "the member runs \(agent.runningSlot), and is started with \(agent.slot) next", "covey restart \(host)", warn: true)
+            if let file = agent.file {
+                if !file.problem.isEmpty {
+                    add(host, "inventory.file", false, file.problem, "covey validate \(file.path), on \(host)")
+                } else if !file.isConducting && !file.isSettled {
+                    let remedy = file.needsOperator ? "what it says" : "covey status"
+                    add(host, "inventory.file", false, "\(file.path): \(file.news)", remedy, warn: true)
+                } else {
+                    add(host, "inventory.file", true, file.news, "")
+                }
+            }
+            add(host, "audit", agent.auditDamage.isEmpty, agent.auditDamage, "covey audit --verify -f \(file.path)")
+            if agent.isPaused { add(host, "paused", false, agent.pausedReason, "covey resume", warn: true) }
+        }
+        return tell(found)
+    }
+}

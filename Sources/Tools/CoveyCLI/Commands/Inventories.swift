@@ -1,0 +1,47 @@
+// `covey validate`, `covey schema` and `covey init`: commands that only work with the text of inventories.
+
+import CLI
+import Inventory
+import Operations
+
+extension Verb {
+    static let validate = Verb.local(
+        Command(
+            "validate", Options.inventory, "check an inventory and list everything that is wrong with it",
+            options: [Options.localFile])
+    ) { file, values in
+        let inventory = file.inventory
+        if values.asJSON {
+            Output.json([
+                "file": .string(file.path), "cluster": .string(inventory.name), "voters": .number(inventory.voters.count),
+                "tolerance": .number(inventory.tolerance), "digest": .string(inventory.digest.hex),
+                "warnings": .array(file.warnings.map { .string($0.line(file: file.path)) }),
+            ])
+            return 0
+        }
+        Output.data(
+            "\(file.path): cluster \(inventory.name), \(inventory.voters.count) voters, can lose \(inventory.tolerance), "
+                + "digest \(inventory.digest.short)\n")
+        return 0
+    }
+
+    static let schema = Verb(Command("schema", "", "print the JSON Schema of inventories"), hasAnswer: false) { _ in
+        Output.data(JSONSchema.text)
+        return 0
+    }
+
+    static let firstInventory = Verb(
+        Command(
+            "init", "[ADDRESS...]", "print an inventory to begin with",
+            description: "Without addresses: three members on this machine. With -o json it is the same inventory in JSON.",
+            options: [Option("name", .text, default: "main", "The cluster's name.")])
+    ) { typed in
+        let first = FirstInventory(name: typed.values.text("name"), addresses: typed.words)
+        do throws(InventoryFile.Failure) { _ = try InventoryFile.parse(Array(first.text.utf8), "inventory") } catch {
+            Output.problem(error.description)
+            return 2
+        }
+        if typed.values.asJSON { Output.document(first.json) } else { Output.data(first.text) }
+        return 0
+    }
+}

@@ -1,0 +1,124 @@
+// `covey kubeadm`: prints the configuration that kubeadm needs to use the cluster as its external etcd.
+
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+
+extension Verb {
+    static let kubeadm = Verb.onInventory(
+        Command(
+            "kubeadm", Options.inventory,
+            "print kubeadm's configuration for this cluster, and write the API server's certificate",
+            options: Options.usual + [
+                Option(
+                    "output-dir", .text, default: "kubeadm-etcd",
+                    "Folder for ca.crt and apiserver-etcd-client.*"),
+                Option("skip-check", .bool, "Skip the checks that kubeadm will make: this machine cannot reach the members."),
+            ])
+    ) { command in
+        kubeadm(command.inventory, command.folder, command.values.text("output-dir"), asks: !command.values.bool("skip-check"))
+    }
+
+    /// Writes the files that kubeadm expects for an external etcd. They belong in /etc/kubernetes/pki on every control plane node.
+    private static func kubeadm(_ inventory: Inventory, _ folder: StateFolder, _ output: String, asks: Bool) -> Int32 {
+        // New authorities would not fit any existing cluster.
+        guard FleetAuthorities.areHere(folder) || isLocal(inventory, folder) else {
+            Output.problem(
+                "there is no cluster \(inventory.name) in \(folder.root). Run it on the machine that made the cluster, with the same "
+                    + "--state-dir, or make it first: covey \(inventory.supervisor == .processes ? "up" : "apply")", of: "kubeadm")
+            return 1
+        }
+        do throws(PKIError) {
+            let key = try PrivateKey.generate()
+            let (trusted, leaf) = try FleetAuthorities.areHere(folder) ? byFleet(inventory, folder, key) : byLocal(inventory, folder, key)
+            try KeyFile.makeFolder(output)
+            try KeyFile.write(trusted, to: output + "/ca.crt", mode: 0o644)
+            try KeyFile.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
+            try KeyFile.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
+        } catch {
+            Output.problem("\(error)", of: "kubeadm")
+            return 1
+        }
+        let endpoints = inventory.voters.map(\.clientURL)
+        let refusals = asks ? KubeadmPreflight(endpoints: endpoints, certificates: output).refusals() : []
+        if Output.isForPrograms.isMarked {
+            Output.json([
+                "files": .string(output), "refusals": .array(refusals.map { .string($0) }),
+                "configuration": .object([
+                    .init("apiVersion", .string("kubeadm.k8s.io/v1beta4")), .init("kind", .string("ClusterConfiguration")),
+                    .init("etcd", .object([.init("external", external(endpoints))])),
+                ]),
+            ])
+        } else {
+            Output.data(configuration(endpoints, files: output))
+        }
+        guard !refusals.isEmpty else { return 0 }
+        Output.problem(
+            "the files are made, but kubeadm would refuse the cluster as it is now:\n" + refusals.map { "  \($0)\n" }.joined()
+                + "Run this again when all members answer, or with --skip-check if this machine cannot reach them.", of: "kubeadm")
+        return 1
+    }
+
+    private static let externalFiles: KeyValuePairs = [
+        "caFile": "/etc/kubernetes/pki/etcd/ca.crt", "certFile": "/etc/kubernetes/pki/apiserver-etcd-client.crt",
+        "keyFile": "/etc/kubernetes/pki/apiserver-etcd-client.key",
+    ]
+
+    private static func external(_ endpoints: [String]) -> JSONValue {
+        let files = externalFiles.map { JSONValue.Member($0.key, .string($0.value)) }
+        return .object([.init("endpoints", .array(endpoints.map { .string($0) }))] + files)
+    }
+
+    private static func configuration(_ endpoints: [String], files: String) -> String {
+        """
+        # Copy \(files)/ca.crt to /etc/kubernetes/pki/etcd/ca.crt and \(files)/apiserver-etcd-client.* to /etc/kubernetes/pki/
+        apiVersion: kubeadm.k8s.io/v1beta4
+        kind: ClusterConfiguration
+        etcd:
+          external:
+            endpoints:
+        \(endpoints.map { "      - \($0)\n" }.joined())\(externalFiles.map { "    \($0.key): \($0.value)\n" }.joined())
+        """
+    }
+
+    private static func profile(now: Int64) -> CertificateProfile {
+        CertificateProfile(
+            commonName: "kube-apiserver-etcd-client", organizations: ["system:masters"], usages: [.client], now: now,
+            validitySeconds: 365 * 86_400)
+    }
+
+    /// The authorities to trust, and the API server's certificate.
+    private typealias Issued = ([UInt8], Certificate)
+
+    private static func byFleet(_ inventory: Inventory, _ folder: StateFolder, _ key: PrivateKey) throws(PKIError) -> Issued {
+        let authorities = try FleetAuthorities(folder, inventory)
+        guard let clients = authorities.own(.client) else {
+            let reason =
+                inventory.clientCA.isNone
+                ? "has mode none: everything in Kubernetes, secrets too, would be sent without encryption. Where that is wanted, "
+                    + "kubeadm takes etcd.external.endpoints without any files"
+                : "has mode leaves: have apiserver-etcd-client.crt and .key made where the others are"
+            throw .library(what: "spec.tls.clientCA", reason: reason)
+        }
+        let leaf = try clients.issue(profile(now: authorities.now), for: key)
+        try authorities.note(leaf, .client, "kubeadm")
+        return (authorities.bundle(.client), leaf)
+    }
+
+    /// Whether the cluster was made by `covey up`.
+    private static func isLocal(_ inventory: Inventory, _ folder: StateFolder) -> Bool {
+        inventory.supervisor == .processes && KeyFile.exists(folder.ledger)
+    }
+
+    /// A local cluster has no agents, so nobody could revoke what is issued.
+    private static func byLocal(_ inventory: Inventory, _ folder: StateFolder, _ key: PrivateKey) throws(PKIError) -> Issued {
+        let certificates = LocalCertificates(folder, inventory, now: Int64(Clock.wall() / 1_000_000_000))
+        guard let clients = try certificates.existing(.client) else {
+            throw .library(what: folder.pki, reason: "lacks the authority for clients; covey up makes a new one at its next start")
+        }
+        return (clients.certificate.pem, try clients.issue(profile(now: certificates.now), for: key))
+    }
+}

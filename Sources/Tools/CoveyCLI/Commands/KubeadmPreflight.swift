@@ -1,0 +1,43 @@
+// Makes the checks that kubeadm makes on an external etcd, in advance and with the same certificate: every endpoint answers and has
+// a version that kubeadm accepts.
+
+import Compatibility
+import CoveyClient
+import Linux
+import Operations
+
+struct KubeadmPreflight: Sendable {
+    /// The highest minimum version that kubeadm 1.31 to 1.36 demands.
+    static let leastRelease = ClusterVersion(3, 5, 24)
+
+    let endpoints: [String]
+    /// The folder with ca.crt and apiserver-etcd-client.*.
+    let certificates: String
+
+    /// Everything that kubeadm would object to, one line for each endpoint; empty when it would accept the cluster.
+    func refusals() -> [String] {
+        let answers = BlockingQueue<[String]>()
+        Task { answers.push(await ask()) }
+        return (answers.takeAll() ?? []).flatMap { $0 }
+    }
+
+    private func ask() async -> [String] {
+        var configuration = ClientConfiguration(endpoints: endpoints)
+        configuration.tls = .init(
+            trustedCA: certificates + "/ca.crt", certificate: certificates + "/apiserver-etcd-client.crt",
+            key: certificates + "/apiserver-etcd-client.key")
+        do throws(ClientError) {
+            let client = try Client(configuration)
+            defer { client.close() }
+            return await endpoints.sideBySide { await refusal($0, client) }.compactMap { $0 }
+        } catch { return ["\(error)"] }
+    }
+
+    private func refusal(_ endpoint: String, _ client: Client) async -> String? {
+        do throws(ClientError) {
+            let version = try await client.status(of: endpoint, timeout: .seconds(5)).version
+            if let release = ClusterVersion(version), release >= Self.leastRelease { return nil }
+            return "\(endpoint) has version \(version), but kubeadm needs \(Self.leastRelease) or later"
+        } catch { return "\(endpoint) does not answer: \(error)" }
+    }
+}

@@ -1,0 +1,124 @@
+// `covey certs ls`: lists certificates with their remaining validity and who renews them, in the columns of `kubeadm certs
+// check-expiration`.
+
+import CLI
+import Crypto
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+extension Verb {
+    static let listCertificates = Verb.onFleet(
+        Command("ls", Options.inventory, "show certificates and how long they are valid", options: Options.usual)
+    ) { command, fleet in await command.certificates(fleet) }
+}
+
+enum CertificateTime {
+    static var now: Int64 { Int64(Clock.wall() / 1_000_000_000) }
+
+    static func left(_ end: Int64) -> String {
+        end > now ? CertificateNews.span(end - now) : "EXPIRED"
+    }
+
+    /// The common name alone: `main peer CA` for `O=main,CN=main peer CA`.
+    static func commonName(_ subject: String) -> String {
+        let part = subject.split(separator: ",").first { $0.hasPrefix("CN=") }
+        return part.map { String($0.dropFirst(3)) } ?? subject
+    }
+}
+
+extension FleetCommand {
+    fileprivate func certificates(_ fleet: Fleet) async -> Int32 {
+        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
+        let ended = await fleet.agents.endedIdentities(inventory.hosts.map(\.name).filter { seen[$0] == nil })
+        let members = Fleet.View(agents: seen, members: [:]).ledger?.members.map(\.name) ?? []
+        var rows = [["HOST", "CERTIFICATE", "EXPIRES", "RESIDUAL TIME", "CERTIFICATE AUTHORITY", "SERIAL", "RENEWAL"]]
+        var problems: [String] = []
+        for host in inventory.hosts {
+            guard let agent = seen[host.name] else {
+                let end = ended[host.name]
+                rows.append([
+                    host.name, end == nil ? "(its agent does not answer)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
+                    end.map(CertificateTime.left) ?? "-", "-", "-", "-",
+                ])
+                if let end { problems.append("\(host.name): \(AgentIdentity.ended(host.name, end))") }
+                continue
+            }
+            for leaf in agent.certificates {
+                rows.append([
+                    host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTime.left(leaf.notAfter),
+                    CertificateTime.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
+                    given(leaf).map { "by others, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
+                ])
+                // A host that is no longer a member should have no valid certificates.
+                guard !leaf.problem.isEmpty, members.contains(host.name) else { continue }
+                let remedy = given(leaf).map { CertificateNews.remedy(leaf.name, $0, host.name) } ?? "repair: covey certs repair"
+                problems.append("\(host.name): \(leaf.name) \(leaf.problem); \(remedy)")
+            }
+            if agent.certificates.contains(where: \.isExternal), agent.isRenewalFailing {
+                problems.append("\(host.name): what was put there was not accepted; renewal \(agent.renewal)")
+            }
+            if let own = agent.agentCertificate {
+                rows.append([
+                    host.name, own.name, UTCTime.text(own.notAfter), CertificateTime.left(own.notAfter),
+                    CertificateTime.commonName(own.issuer),
+                    String(own.serial.prefix(16)), agent.agentRenewal,
+                ])
+                if !own.problem.isEmpty {
+                    problems.append("\(host.name): its agent's identity \(own.problem); \(AgentIdentity.wayBack(host.name))")
+                }
+            }
+        }
+        for own in operatorCertificates(fleet) {
+            rows.append([
+                "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTime.left(own.leaf.notAfter),
+                CertificateTime.commonName(own.leaf.issuer),
+                String(Hexadecimal.encode(own.leaf.serial).prefix(16)),
+                fleet.identity.authorities == nil ? OperatorGrant.wayBack : "automatically, after two thirds of its life",
+            ])
+        }
+        let authorities = authorityRows(fleet, seen)
+        if values.asJSON {
+            Output.json([
+                "certificates": .array(certificateFacts(seen)), "authorities": authorities.json,
+                "revoked": revokedFacts(fleet, seen),
+                "problems": .array(problems.map { .string($0) }),
+            ])
+            return 0
+        }
+        Output.data(Columns.text(rows) + "\n" + authorities.text + revokedRows(fleet, seen))
+        for problem in problems { Output.data("\(problem)\n") }
+        if let open = inventory.openTraffic { Output.data("There are none for a side without TLS: \(open)\n") }
+        return 0
+    }
+
+    /// The certificates of members and of their agents.
+    private func certificateFacts(_ seen: [String: AgentPB.ObserveResponse]) -> [JSONValue] {
+        seen.sorted { $0.key < $1.key }.flatMap { host, agent in
+            (agent.certificates + (agent.agentCertificate.map { [$0] } ?? [])).map { leaf in
+                .object([
+                    .init("host", .string(host)), .init("certificate", .string(leaf.name)), .init("serial", .string(leaf.serial)),
+                    .init("issuer", .string(leaf.issuer)), .init("notBefore", .number(leaf.notBefore)),
+                    .init("notAfter", .number(leaf.notAfter)), .init("due", .number(leaf.due)), .init("problem", .string(leaf.problem)),
+                    .init("renewal", .string(leaf.name == AgentIdentity.name ? agent.agentRenewal : agent.renewal)),
+                ])
+            }
+        }
+    }
+
+    /// The folder into which others put the certificate; nil when it is issued here.
+    func given(_ leaf: AgentPB.CertificateState) -> String? {
+        leaf.isExternal ? LeafKind(rawValue: leaf.name).flatMap { GivenLeaf.folder($0, inventory) } : nil
+    }
+
+    func operatorCertificates(_ fleet: Fleet) -> [(name: String, leaf: Certificate)] {
+        let (agents, members) = (fleet.identity.toAgents, fleet.identity.toMembers)
+        return [("agent", agents.certificate), ("client", members.certificate)].compactMap { name, path in
+            // Unreadable certificates were replaced when this command began.
+            (try? Certificate.load(path).first).map { (name, $0) }
+        }
+    }
+}

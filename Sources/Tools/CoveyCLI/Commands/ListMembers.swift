@@ -1,0 +1,31 @@
+// `covey member ls`: lists the members according to the ledger.
+
+import CLI
+import Operations
+
+extension Verb {
+    static let listMembers = Verb.onFleet(Command("ls", Options.inventory, "list members", options: Options.usual)) {
+        command, fleet throws(FleetFailure) in
+        let view = await fleet.look()
+        let ledger = try view.activeLedger()
+        var list = Listing(["HOST", "ID", "PEER", "STATE", "ROLE"])
+        for member in ledger.members {
+            let seen = view.members[member.name]
+            let role = seen?.facts.map { $0.isLeader ? "leader" : $0.isLearner ? "learner" : "voter" } ?? "-"
+            let state =
+                switch seen?.health {
+                case .healthy?: "ok"
+                case .unhealthy(let reason)?: reason
+                case .unreachable?, nil: "down"
+                }
+            list.add(
+                [member.name, member.id, member.peerURL, state, role],
+                [
+                    "name": .string(member.name), "id": .string(member.id), "peerURL": .string(member.peerURL), "state": .string(state),
+                    "role": .string(role),
+                ])
+        }
+        if command.values.asJSON { Output.json(["members": list.json]) } else { Output.data(list.text) }
+        return 0
+    }
+}

@@ -1,0 +1,99 @@
+// `covey migrate`: changes a cluster from etcd to Covey, or back. `Migration` does the work.
+
+import CLI
+import Inventory
+import Operations
+import Planner
+
+extension Verb {
+    static let migrate = Verb.onFleet(
+        Command(
+            "migrate", Options.inventory, "move a cluster's members from etcd to Covey, or back",
+            description: """
+                Changes one member after the other, the leader last. Each is stopped, its data is converted in place, and it is started
+                again as the same member, with the same addresses and certificates. Its data has to match that of the others before the
+                next member is touched. A member that does not start with the new server gets the old one back. The old data is kept
+                beside the new. The inventory's `engine` setting is changed as well.
+                Exit codes: 0 done, 1 failed and undone, 3 refused and nothing changed, 4 stopped midway, 5 another operation holds the
+                cluster.
+                """,
+            options: Options.usual + Options.overrides + [
+                Option("to", .text, "Which server the members are to run: covey or etcd.", choices: ["covey", "etcd"]),
+                Option("dry-run", .bool, "Show what would be done on each host, and change nothing."),
+                Options.soak,
+            ])
+    ) { command, fleet throws(FleetFailure) in
+        let engine = command.values.text("to")
+        guard engine == "covey" || engine == "etcd" else {
+            throw FleetFailure(code: 2, text: "say which server the members are to run: --to covey, or --to etcd")
+        }
+        let (file, text) = try command.file.with(engine: engine, fleet.text)
+        let wanted = try Fleet(fleet, file, text)
+        let plan = try await MigrationPlan(wanted, from: fleet)
+        Output.data(plan.text)
+        guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
+        try await wanted.carryOut(Migration(to: engine, try command.overrides()))
+        wanted.events.tell("the way back: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
+        return 0
+    }
+}
+
+/// Describes what would be done on each host. Throws when the migration is not possible.
+private struct MigrationPlan {
+    private(set) var text = ""
+    private(set) var isDone = false
+
+    init(_ fleet: Fleet, from before: Fleet) async throws(FleetFailure) {
+        let view = await fleet.look()
+        let ledger = try view.activeLedger()
+        let engine = fleet.inventory.engine.name
+        let behind = EngineChange.behind(ledger, view, fleet.inventory)
+        if behind.isEmpty {
+            isDone = true
+            text = "Nothing to do: every member runs \(engine).\n"
+            return
+        }
+        try before.inventory.refuseToStop(ledger.members.map(\.name))
+        try Self.hasNoOtherChange(fleet, ledger, view)
+        let fit = try await Self.fit(fleet, ledger)
+        if let obstacle = fit.obstacle { throw FleetFailure(code: 3, text: "ENGINE: \(obstacle)\nNothing was changed.") }
+        var list = Listing(["HOST", "NOW", "THEN", "WHAT IS DONE"])
+        let hosts = fleet.inventory.hosts.filter(ledger.has)
+        let leader = hosts.first { view.members[$0.name]?.facts?.isLeader == true }?.name
+        for host in hosts.filter({ $0.name != leader }) + hosts.filter({ $0.name == leader }) {
+            let version = view.members[host.name]?.facts?.version ?? "down"
+            let now = "\(view.agents[host.name]?.engine ?? "not known") \(version)"
+            let size = ByteSize.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
+            let what = "stopped, \(size) of data changed in \(fleet.inventory.dataDirectory), started as the same member"
+            let turn = host.name == leader && hosts.count > 1 ? "hands over, " : ""
+            list.add([host.name, now, engine, behind.contains(host.name) ? turn + what : "nothing"], nil)
+        }
+        text = list.text
+        if hosts.count == 1 { text += "There is no other member, so nobody is served while its data is converted.\n" }
+        if hosts.count == 2 { text += "Both of the two members are needed, so nobody can write while one of them is converted.\n" }
+        for note in fit.notes { text += "Then \(note)\n" }
+    }
+
+    /// Refuses when the inventory changes more than the engine, so that `covey apply` can show those changes first.
+    private static func hasNoOtherChange(_ fleet: Fleet, _ ledger: Ledger, _ view: Fleet.View) throws(FleetFailure) {
+        let other = fleet.inventory.engine.name == "covey" ? "etcd" : "covey"
+        let known = [fleet.inventory.digest.hex, try fleet.file.with(engine: other, fleet.text).0.inventory.digest.hex]
+        let strange = ledger.members.map(\.name).filter { name in
+            view.agents[name].map { !known.contains($0.inventoryDigest) } == true
+        }
+        guard let first = strange.first else { return }
+        throw FleetFailure(
+            code: 3,
+            text: "\(fleet.file.path) changes more than the engine: \(first) has another inventory.\nFirst apply the other "
+                + "changes with the current engine: covey apply. Nothing was changed.")
+    }
+
+    private static func fit(_ fleet: Fleet, _ ledger: Ledger) async throws(FleetFailure) -> EngineFit {
+        let cluster = await fleet.engines.clusterVersion()
+        guard fleet.inventory.engine.program != nil else { return .toCovey(cluster) }
+        guard let path = fleet.inventory.installedProgram else { return EngineFit() }
+        var programs: [String: String] = [:]
+        for member in ledger.members { programs[member.name] = try await fleet.describe(member.name).facts.engineVersion }
+        return .toEtcd(cluster, programs, path: path)
+    }
+}

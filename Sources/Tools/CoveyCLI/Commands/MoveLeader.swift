@@ -1,0 +1,24 @@
+// `covey member move-leader`.
+
+import CLI
+import Operations
+
+extension Verb {
+    static let moveLeader = Verb.onFleet(
+        Command(
+            "move-leader", Options.inventory, "hand leadership over to another voter",
+            options: Options.usual + Options.overrides + [
+                Option("to", .text, "The voter that should lead. Default: the healthy one that has the most data.")
+            ])
+    ) { command, fleet throws(FleetFailure) in
+        let overrides = try command.overrides()
+        let view = await fleet.look()
+        let to = command.values.text("to")
+        guard let target = try fleet.leadership.successor(to, try view.activeLedger(), view) else {
+            fleet.events.tell("\(to) leads already")
+            return 0
+        }
+        try await fleet.carryOut(LeaderMove(to: target, overrides))
+        return 0
+    }
+}

@@ -1,0 +1,98 @@
+// `covey operator request`, `add` and `accept`: let several people manage a cluster, each from their own machine. No agent is
+// involved.
+
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Operations
+import Planner
+import Primitives
+
+extension Verb {
+    static let requestOperator = asking(
+        Command(
+            "request", "NAME", "on the new operator's machine: make keys, and print the request to certify them", options: Options.usual),
+        "say who you are: covey operator request NAME"
+    ) { command, name in try command.request(name) }
+
+    static let addOperator = asking(
+        Command(
+            "add", "FILE", "on the machine with the authorities: certify a new operator, and print what they need",
+            options: Options.usual + [Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid.")]),
+        "give one file"
+    ) { command, path in try command.add(path, command.values.duration("lifetime") / GoDuration.second) }
+
+    static let acceptOperator = asking(
+        Command("accept", "FILE", "on the new operator's machine: take what `covey operator add` printed", options: Options.usual),
+        "give one file"
+    ) { command, path in try command.accept(path) }
+
+    private static func asking(
+        _ definition: Command, _ question: String, _ act: @escaping @Sendable (FleetCommand, String) throws -> Void
+    ) -> Verb {
+        onInventory(definition) { command in
+            do {
+                guard let word = command.words.first, command.words.count == 1 else { throw Misused(description: question) }
+                try act(command, word)
+                return 0
+            } catch {
+                Output.problem("\(error)", of: command.name)
+                return error is Misused ? 2 : 3
+            }
+        }
+    }
+}
+
+private struct Misused: Error, CustomStringConvertible { var description: String }
+
+extension FleetCommand {
+    fileprivate func request(_ name: String) throws {
+        guard isPlainName(name), name != OperatorGrant.root else {
+            throw Misused(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
+        }
+        guard !FleetAuthorities.areHere(folder) else {
+            throw Misused(description: "this machine has the authorities of \(inventory.name) (\(folder.pki)) and needs no permission")
+        }
+        let request = try OperatorGrant.request(name, inventory.name, folder)
+        Output.document(request.json)
+        Output.error(
+            "Send this to the person who has the authorities of \(inventory.name). They type: covey operator add FILE > \(name).grant\n")
+        Output.error(
+            "Tell them by other means that it begins with \(Self.mark(request)), then type here: covey operator accept \(name).grant\n")
+    }
+
+    fileprivate func add(_ path: String, _ seconds: Int64) throws {
+        guard let request = OperatorRequest(try read(path)), request.cluster == inventory.name else {
+            throw Misused(description: "\(path) is not a request to work on \(inventory.name)")
+        }
+        guard request.name != OperatorGrant.root, seconds > 0 else { throw Misused(description: "a name and a lifetime are needed") }
+        let authorities = try FleetAuthorities(folder, inventory)
+        let grant = try OperatorGrant(request, by: authorities, seconds: seconds)
+        Output.document(grant.json)
+        Output.error(
+            """
+            \(request.name) (\(Self.mark(request))) may do to \(inventory.name) whatever you may, except enroll hosts and let others \
+            in, until \(UTCTime.text(authorities.now + seconds)).
+            Send this back. To end it: covey operator revoke \(request.name)
+
+            """)
+    }
+
+    fileprivate func accept(_ path: String) throws {
+        guard let grant = OperatorGrant(try read(path)), grant.cluster == inventory.name else {
+            throw Misused(description: "\(path) gives no access to \(inventory.name)")
+        }
+        try grant.accept(folder)
+        Output.error("You are now \(OperatorGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")
+    }
+
+    /// A short text that two people can compare.
+    private static func mark(_ request: OperatorRequest) -> String {
+        String(Hexadecimal.encode(SHA256Digest.hash(Array((request.agent + request.client).utf8))).prefix(16))
+    }
+
+    private func read(_ path: String) throws -> JSONValue {
+        try JSONValue(parsing: path == "-" ? StandardInput.read() : KeyFile.read(path).bytes)
+    }
+}

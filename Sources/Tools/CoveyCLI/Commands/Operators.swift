@@ -1,0 +1,95 @@
+// `covey operator ls` and `revoke`: list the operators who were admitted, and revoke their access.
+
+import CLI
+import Crypto
+import JSON
+import Operations
+import Planner
+import Protobuf
+
+extension Verb {
+    static let listOperators = Verb.onFleet(
+        Command("ls", "", "list operators, and until when their certificates are valid", options: Options.usual)
+    ) {
+        command, fleet throws(FleetFailure) in try await command.listOperators(fleet)
+    }
+
+    static let revokeOperator = Verb.onFleet(
+        Command("revoke", "NAME", "revoke an operator: agents and members refuse them from now on", options: Options.usual)
+    ) { command, fleet throws(FleetFailure) in try await command.revokeOperator(fleet) }
+}
+
+extension FleetCommand {
+    fileprivate func listOperators(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+        guard let authorities = fleet.identity.authorities else { throw OperatorGrant.isElsewhere }
+        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
+        let revoked = Dictionary(fleet.revocations.known(seen).map { ($0.serial, $0.revoked) }, uniquingKeysWith: { first, _ in first })
+        let all = authorities.book.all(now: authorities.now).filter {
+            $0.owner.hasPrefix(OperatorGrant.ownerPrefix) && $0.authority == HeldAuthority.agent.rawValue
+        }
+        var list = Listing(["OPERATOR", "UNTIL", "SERIAL", "STATE"])
+        for one in all {
+            let name = String(one.owner.dropFirst(OperatorGrant.ownerPrefix.utf8.count))
+            let ended = revoked[one.serial]
+            list.add(
+                [
+                    name, UTCTime.text(one.notAfter), String(one.serial.prefix(16)),
+                    ended.map { "revoked \(UTCTime.text($0))" } ?? "may work",
+                ],
+                [
+                    "name": .string(name), "notAfter": .number(one.notAfter), "serial": .string(one.serial),
+                    "revoked": ended.map { .number($0) } ?? .null,
+                ])
+        }
+        if values.asJSON { Output.json(["operators": list.json]) } else { Output.data(list.text) }
+        return 0
+    }
+
+    fileprivate func revokeOperator(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+        guard let name = words.first, words.count == 1 else {
+            throw FleetFailure(code: 2, text: "name an operator; see: covey operator ls")
+        }
+        guard let authorities = fleet.identity.authorities else { throw OperatorGrant.isElsewhere }
+        guard name != OperatorGrant.root else {
+            throw FleetFailure(code: 2, text: "root is the person with the authorities on this machine, and cannot be locked out from here")
+        }
+        let theirs = authorities.book.all(now: authorities.now).filter { $0.owner == OperatorGrant.owner(name) }
+        guard !theirs.isEmpty else { throw FleetFailure(code: 2, text: "there is no operator called \(name): covey operator ls") }
+        // Recorded before any host is asked, because the book also reaches hosts that are away now.
+        do throws(PKIError) { try authorities.revoked.add(theirs.map { $0.revoked(at: authorities.now) }, now: authorities.now) } catch {
+            throw FleetFailure(text: "\(error)")
+        }
+        var missing: [String: String] = [:]
+        try await fleet.hold("operator", ["revoke", name]) { held async throws(FleetFailure) in
+            missing = await fleet.revocations.spread(held)
+        }
+        for host in inventory.hosts.map(\.name) where missing[host] != nil {
+            fleet.events.tell(host, "still admits \(name): \(missing[host] ?? ""); when it is back: covey ca distribute -f \(file.path)")
+        }
+        if missing.isEmpty { fleet.events.tell("no host admits \(name) any more") }
+        return missing.isEmpty ? 0 : 1
+    }
+
+    /// The revoked certificates, shown below the list; empty when there are none.
+    func revokedRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> String {
+        let all = fleet.revocations.known(seen)
+        guard !all.isEmpty else { return "" }
+        var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "ENDS"]]
+        for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
+            rows.append([
+                one.owner, one.authority + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),
+            ])
+        }
+        return "\n" + Columns.text(rows)
+    }
+
+    func revokedFacts(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> JSONValue {
+        .array(
+            fleet.revocations.known(seen).sorted { ($0.revoked, $0.serial) < ($1.revoked, $1.serial) }.map { one in
+                .object([
+                    .init("owner", .string(one.owner)), .init("authority", .string(one.authority)), .init("serial", .string(one.serial)),
+                    .init("revoked", .number(one.revoked)), .init("notAfter", .number(one.notAfter)),
+                ])
+            })
+    }
+}

@@ -1,0 +1,71 @@
+// `covey plan`: shows what `covey up` would do, or explains a setting and where its value comes from.
+
+import CLI
+import Crypto
+import Inventory
+import Operations
+import Planner
+
+extension Verb {
+    static let plan = Verb.local(
+        Command(
+            "plan", Options.inventory, "show what `covey up` would do, or explain a setting",
+            options: [
+                Options.localFile, Options.localState,
+                Option(
+                    "explain", .text, "Explain one setting: what it does, its possible values, its value here, and where that comes from."),
+            ]),
+        pointless: [.beside("explain", "output")]
+    ) { file, values in
+        PlanCommand(file, stateFolder: values.text("state-dir"), explain: values.text("explain"), asJSON: values.asJSON).run()
+    }
+}
+
+private struct PlanCommand {
+    let file: InventoryFile
+    let folder: StateFolder
+    let explain: String
+    let asJSON: Bool
+
+    init(_ file: InventoryFile, stateFolder: String, explain: String, asJSON: Bool = false) {
+        self.asJSON = asJSON
+        self.file = file
+        self.explain = explain
+        folder = StateFolder(stateFolder, cluster: file.inventory.name)
+    }
+
+    func run() -> Int32 {
+        if !explain.isEmpty {
+            do throws(Explanation.Failure) {
+                Output.data(try Explanation.of(explain, in: file.inventory, file: file.path).text)
+                return 0
+            } catch {
+                Output.problem("\(error)", of: "plan")
+                return 2
+            }
+        }
+        guard file.inventory.supervisor == .processes else {
+            Output.problem("\(file.path) is for several hosts; their agents are asked: covey apply --dry-run -f \(file.path)", of: "plan")
+            return 3
+        }
+        do throws(UpCommand.Refused) {
+            let ledger = KeyFile.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
+            if KeyFile.exists(folder.ledger) && ledger == nil {
+                throw UpCommand.Refused(
+                    code: 3, text: "\(folder.ledger) cannot be read as a ledger; put it back from a copy")
+            }
+            do throws(LocalPlan.Refusal) {
+                let plan = try LocalPlan.decide(file.inventory, ledger, UpCommand.found(file.inventory, folder))
+                if asJSON {
+                    Output.document(plan.json(file.inventory))
+                } else {
+                    Output.data(plan.text(file.inventory, ledger))
+                }
+                return 0
+            } catch { throw UpCommand.Refused(code: 3, text: "\(error.what).\n\(error.next)") }
+        } catch {
+            Output.problem(error.text, of: "plan")
+            return error.code
+        }
+    }
+}

@@ -1,0 +1,101 @@
+// `covey preflight`: checks whether the hosts can run members. The code that prints checks is here, too.
+
+import CLI
+import JSON
+import Operations
+import Planner
+import Protobuf
+
+extension Verb {
+    static let preflight = Verb.onFleet(
+        Command(
+            "preflight", Options.inventory, "check whether the hosts can run members", options: Options.usual)
+    ) { command, fleet in
+        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
+        let found = await command.checks(fleet, seen)
+        return command.tell(
+            found + Handshakes.reachChecks(await fleet.handshakes.reach(fleet.inventory.hosts.filter { seen[$0.name] != nil })))
+    }
+}
+
+extension FleetCommand {
+    /// `seen`: the hosts whose agents have just answered. The others are not waited for again.
+    func checks(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) async -> [(host: String, check: AgentPB.Check)] {
+        let silent = inventory.hosts.map(\.name).filter { seen[$0] == nil }
+        async let ended = fleet.agents.endedIdentities(silent)
+        let inventory = inventory
+        let answers = await inventory.hosts.sideBySide { host -> Result<AgentPB.DescribeResponse, FleetFailure> in
+            guard seen[host.name] != nil else { return .failure(FleetFailure(text: "the agent of \(host.name) does not answer")) }
+            let request = AgentPB.DescribeRequest(
+                cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
+                address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
+                measureDisk: true, program: inventory.installedProgram ?? "")
+            do throws(FleetFailure) {
+                return .success(try await fleet.agents.call(host.name, RPC.Agent.describe, request, seconds: 30))
+            } catch { return .failure(error) }
+        }
+        var found: [(host: String, check: AgentPB.Check)] = []
+        for (host, answer) in zip(inventory.hosts, answers) {
+            switch answer {
+            case .success(let answer): found += answer.checks.map { (host.name, judged($0, answer.syncTime)) }
+            case .failure(let error):
+                let remedy =
+                    "is the host on? If so, see there: systemctl status covey-agent; if it was never enrolled: covey enroll \(host.name)"
+                found.append((host.name, AgentPB.Check(name: "agent", verdict: .fail, evidence: error.text, remedy: remedy)))
+            }
+        }
+        for (host, end) in await ended.sorted(by: { $0.key < $1.key }) {
+            let evidence = "the identity of its agent expired on \(UTCTime.text(end))"
+            let check = AgentPB.Check(name: "certs.agent", verdict: .fail, evidence: evidence, remedy: AgentIdentity.wayBack(host))
+            found.append((host, check))
+        }
+        for (host, seen) in seen.sorted(by: { $0.key < $1.key }) where seen.syncTime > 0 {
+            let time = "\(seen.syncTime / 1_000_000).\(seen.syncTime / 100_000 % 10) ms"
+            let own = AgentPB.Check(name: Self.memberSyncs, evidence: "its member waits for its disk: p99 \(time) in the last minute")
+            found.append((host, judged(own, seen.syncTime)))
+        }
+        do throws(FleetFailure) { if !seen.isEmpty { try await fleet.founding.compareHosts(seen.keys.sorted()) } } catch {
+            found.append(("*", AgentPB.Check(name: "hosts.alike", verdict: .fail, evidence: error.text)))
+        }
+        return found
+    }
+
+    private static let memberSyncs = "disk.member"
+
+    /// The inventory decides how slow a disk may be, as it does for the gate DISK.
+    private func judged(_ check: AgentPB.Check, _ syncTime: UInt64) -> AgentPB.Check {
+        guard check.name == "disk.fdatasync" || check.name == Self.memberSyncs, syncTime > 0 else { return check }
+        let most = UInt64(clamping: inventory.syncTimeMax)
+        var check = check
+        check.verdict = syncTime > inventory.syncTimeRefused ? .fail : syncTime > most ? .warn : .pass
+        check.remedy =
+            check.verdict == .pass
+            ? "" : "at most \(most / 1_000_000) ms are allowed (storage.maxFsyncP99): use a faster disk, or a separate one"
+        return check
+    }
+
+    func tell(_ found: [(host: String, check: AgentPB.Check)]) -> Int32 {
+        func count(_ verdict: AgentPB.Check.Verdict) -> Int { found.filter { $0.check.verdict == verdict }.count }
+        if values.asJSON {
+            let checks = found.map { host, check in
+                JSONValue.object([
+                    .init("host", .string(host)), .init("name", .string(check.name)),
+                    .init("verdict", .string(check.verdict == .pass ? "pass" : check.verdict == .warn ? "warn" : "fail")),
+                    .init("evidence", .string(check.evidence)), .init("remedy", .string(check.remedy)),
+                ])
+            }
+            Output.json([
+                "pass": .number(count(.pass)), "warn": .number(count(.warn)), "fail": .number(count(.fail)), "checks": .array(checks),
+            ])
+            return count(.fail) > 0 ? 1 : 0
+        }
+        Output.data("PASS \(count(.pass))  WARN \(count(.warn))  FAIL \(count(.fail))\n")
+        for verdict in [AgentPB.Check.Verdict.fail, .warn] {
+            for (host, check) in found where check.verdict == verdict {
+                let remedy = check.remedy.isEmpty ? "" : "      fix: \(check.remedy)"
+                Output.data("\(verdict == .fail ? "FAIL" : "WARN") \(check.name) \(host): \(check.evidence)\(remedy)\n")
+            }
+        }
+        return count(.fail) > 0 ? 1 : 0
+    }
+}

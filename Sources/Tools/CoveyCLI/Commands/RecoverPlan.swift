@@ -1,0 +1,187 @@
+// `covey recover plan`: helps after the loss of a majority. It says what would bring all data back and can wait for that. Otherwise
+// it says what would be lost by continuing with the best remaining data. It changes nothing.
+
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Recovery
+
+extension Verb {
+    static let planRecovery = Verb.onFleet(
+        Command(
+            "plan", Options.inventory, "show what each host still has, what would bring everything back, and what would be lost otherwise",
+            description: """
+                Changes nothing. Asks all hosts what data their members still have, and writes a plan that continues with the best of it.
+                Exit codes: 0 there is a quorum, or a plan was written; 3 nothing has to be given up, or nothing is left.
+                """,
+            options: Options.usual + [
+                Option("wait", .duration, default: "0s", "First wait this long for hosts to come back on their own."),
+                Option("plan", .text, "The file to write the plan to. Default: recovery-NAME.json."),
+            ])
+    ) { command, fleet throws(FleetFailure) in try await RecoveryPlanning(command: command, fleet: fleet).run() }
+}
+
+private struct RecoveryPlanning {
+    let command: FleetCommand
+    let fleet: Fleet
+    private var cluster: String { fleet.cluster }
+    private var again: String { "-f \(fleet.file.path)" }
+
+    func run() async throws(FleetFailure) -> Int32 {
+        let patience = UInt64(clamping: command.values.duration("wait"))
+        let began = Clock.monotonic()
+        var waiting = Waiting(since: began)
+        // A server that is just stopping, or an election, can make one look misleading, so a second one must agree.
+        var wasWhole = false
+        while true {
+            let view = await fleet.look()
+            let ledger = try fleet.ledgerToRecover(view)
+            if hasQuorum(ledger, view) {
+                if command.values.asJSON { Output.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
+                Output.data("\(cluster) has its quorum: nothing has to be recovered. See: covey status\n")
+                return 0
+            }
+            let survey = await fleet.rescue.survey(view)
+            let now = Clock.monotonic()
+            let isWhole = survey.verdict == .isWhole(start: [])
+            if now - began >= patience, !isWhole || wasWhole { return try tell(survey, ledger, view) }
+            wasWhole = isWhole
+            if let line = waiting.line("\(cluster) has no quorum; \(inShort(survey))", at: now) { fleet.events.tell(line) }
+            try? await Task.sleep(for: .seconds(2))  // tasks are not cancelled
+        }
+    }
+
+    private func hasQuorum(_ ledger: Ledger, _ view: Fleet.View) -> Bool {
+        let voters = ledger.members.filter(\.wasStarted)
+        return voters.filter { view.members[$0.name]?.isHealthy == true }.count >= voters.count / 2 + 1
+    }
+
+    private func inShort(_ survey: Survey) -> String {
+        switch survey.verdict {
+        case .isWhole(let start):
+            start.isEmpty ? "enough members run, but they do not reach each other" : "start \(start.joined(separator: ", "))"
+        case .lacks(let count, let names):
+            names.isEmpty ? "no other host is expected" : "\(count) of \(names.joined(separator: ", ")) would bring it back"
+        case .nothingLeft: "no host has its data"
+        }
+    }
+
+    // MARK: What is so
+
+    private func tell(_ survey: Survey, _ ledger: Ledger, _ view: Fleet.View) throws(FleetFailure) -> Int32 {
+        let present = survey.witnesses.filter { $0.remains != nil }.count
+        Output.data(
+            "\(cluster)  NO QUORUM  \(present) of \(survey.witnesses.count) voters \(present == 1 ? "has" : "have") data, "
+                + "\(survey.needed) are needed\n\n\(table(survey))\n")
+        switch survey.verdict {
+        case .isWhole(let start):
+            let advice =
+                start.isEmpty
+                ? "See which of them do not reach each other: covey certs verify \(again)"
+                : "On each: systemctl unmask covey-server@\(cluster); systemctl start covey-server@\(cluster)"
+            throw FleetFailure(code: 3, text: "nothing is lost, so nothing is given up: \(inShort(survey)).\n\(advice)")
+        case .nothingLeft:
+            throw FleetFailure(code: 3, text: "no host has data of \(cluster).\nPut a backup back: covey restore BACKUP \(again)")
+        case .lacks(let count, let names):
+            guard let best = survey.best, let remains = best.remains else {
+                throw FleetFailure(
+                    code: 3,
+                    text:
+                        "no answering host has data of \(cluster). Wait for \(names.joined(separator: ", ")); or put a backup back: covey "
+                        + "restore BACKUP \(again)")
+            }
+            let plan = try plan(survey, best.name, remains, ledger, view)
+            return try show(plan, waitingFor: names, count)
+        }
+    }
+
+    private func table(_ survey: Survey) -> String {
+        var list = Listing(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
+        let ranked = survey.ranked.map(\.name)
+        for witness in survey.ranked + survey.witnesses.filter({ !ranked.contains($0.name) }) {
+            let server = witness.isRunning ? "runs" : witness.hasAgent ? "off" : "no answer"
+            guard let remains = witness.remains else {
+                list.add([witness.name, server, "-", "-", "-", "-", witness.trouble], nil)
+                continue
+            }
+            var note = witness.name == ranked.first ? "has most" : witness.trouble
+            if remains.isSilent { note = "older than what it had acknowledged" }
+            if remains.isDamaged { note = "its store is damaged" }
+            list.add(
+                [
+                    witness.name, server, "\(remains.end)", "\(remains.commit)", remains.revision.map { "\($0)" } ?? "-",
+                    UTCTime.stamp(remains.changed), note,
+                ], nil)
+        }
+        return list.text
+    }
+
+    // MARK: The plan
+
+    private func plan(
+        _ survey: Survey, _ name: String, _ remains: Remains, _ ledger: Ledger, _ view: Fleet.View
+    ) throws(FleetFailure) -> RecoveryPlan {
+        let lost = survey.witnesses.filter { $0.remains == nil }.map(\.name)
+        let losses = Loss(of: remains, among: survey.ranked.compactMap(\.remains))
+        let restored = remains.revisionMax ?? view.members[name]?.facts?.revision ?? 1
+        let seen = survey.ranked.compactMap { $0.remains?.revisionMax }.max() ?? restored
+        guard let bump = RevisionJump.bump(restored: restored, seen: seen) else { throw .noRevisionsLeft(seen) }
+        return RecoveryPlan(
+            cluster: cluster, token: ledger.token, made: Int64(Clock.wall() / 1_000_000_000),
+            survivors: survey.ranked.compactMap { witness in witness.remains.map { .init(name: witness.name, end: $0.end) } }, lost: lost,
+            bump: bump, losses: losses.sentences(name, lost: lost, changed: UTCTime.stamp(remains.changed) + " UTC"))
+    }
+
+    private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(FleetFailure) -> Int32 {
+        let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
+        do throws(PKIError) { try KeyFile.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
+            throw FleetFailure(text: "\(error)")
+        }
+        guard !command.values.asJSON else {
+            Output.document(plan.json)
+            return 0
+        }
+        if names.isEmpty {
+            let lost = plan.lost.isEmpty ? "all that have data answer" : "\(plan.lost.joined(separator: ", ")) lost everything"
+            Output.data("Nobody can be waited for: \(lost).\n")
+        } else {
+            let which = count == names.count ? names.joined(separator: " and ") : "\(count) of \(names.joined(separator: ", "))"
+            Output.data(
+                """
+                NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Bring power and network back, and wait:
+                    covey recover plan --wait 30m \(again)
+                Only if that will never happen:
+
+                """)
+        }
+        Output.data(
+            "\(cluster) can continue with the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+                + "Nothing was changed. Carry it out: covey recover apply \(path) \(again)\n")
+        return 0
+    }
+}
+
+extension Fleet {
+    /// The ledger of the lost cluster, from any host that answers.
+    func ledgerToRecover(_ view: View) throws(FleetFailure) -> Ledger {
+        if let ledger = view.ledger, ledger.state == .active { return ledger }
+        let silent = inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
+        let others = silent.isEmpty ? "" : "; \(silent.joined(separator: ", ")) did not answer"
+        throw FleetFailure(
+            code: 3,
+            text:
+                "no host that answers knows a cluster \(cluster)\(others).\nIf its hosts are gone, put a backup back: covey "
+                + "restore BACKUP -f \(file.path)")
+    }
+}
+
+extension FleetFailure {
+    static func noRevisionsLeft(_ revision: Int64) -> FleetFailure {
+        FleetFailure(code: 3, text: "revision \(revision) is too close to the highest possible revision to continue after it")
+    }
+}

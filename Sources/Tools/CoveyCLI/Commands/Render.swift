@@ -1,0 +1,77 @@
+// `covey render`: prints the files of every host, or writes them into one folder per host. It can also render the shared units.
+
+import CLI
+import Crypto
+import Inventory
+import JSON
+import Operations
+import Telemetry
+
+extension Verb {
+    static let render = Verb.local(
+        Command(
+            "render", Options.inventory, "write the configuration files of every host, or the units that all hosts share",
+            description: """
+                Members are configured for a cluster that exists. Only --new makes a new cluster; use it only once.
+                """,
+            options: [
+                Options.localFile,
+                Option("output-dir", .text, "Folder to write to. Without it the files are printed."),
+                Option("new", .text, "Render the members of a new cluster. Takes a random word that was never used before."),
+                Option("units", .bool, "Render only the units that all hosts share. No inventory is read."),
+            ]),
+        pointless: [.beside("units", "new")],
+        alone: { $0.values.bool("units") ? RenderCommand.shared(folder: $0.values.text("output-dir")) : nil }
+    ) { file, values in RenderCommand(file: file, folder: values.text("output-dir"), newToken: values.text("new")).run() }
+}
+
+private struct RenderCommand {
+    let file: InventoryFile
+    /// The folder to write to; empty to print the files instead.
+    let folder: String
+    /// With a token, the files are for the members of a new cluster; without one, for those of an existing cluster.
+    let newToken: String
+
+    func run() -> Int32 {
+        let inventory = file.inventory
+        var identity = MemberIdentity.existing(inventory)
+        if !newToken.isEmpty {
+            identity.state = .new
+            identity.token = newToken
+        }
+        let files = inventory.voters.flatMap { host in HostFiles.all(inventory, host, identity).map { (host.name, $0) } }
+        return Self.put(files, under: folder)
+    }
+
+    /// Writes the units, users and folders that do not depend on a cluster.
+    static func shared(folder: String) -> Int32 {
+        let catalog = RenderedFile(path: "catalog/covey.catalog", text: JournalMessage.catalog)
+        return put((UnitFiles.all + [catalog]).map { ("", RenderedFile(path: "/" + $0.path, text: $0.text)) }, under: folder)
+    }
+
+    /// Each file with its host; an empty name for files that all hosts share.
+    private static func put(_ files: [(host: String, file: RenderedFile)], under folder: String) -> Int32 {
+        var facts: [JSONValue] = []
+        for (host, file) in files {
+            let label = host.isEmpty ? "" : "\(host): "
+            if folder.isEmpty && !Output.isForPrograms.isMarked { Output.data("# \(label)\(file.path)\n\(file.text)\n") }
+            let path = host.isEmpty ? folder + file.path : "\(folder)/\(host)\(file.path)"
+            do throws(PKIError) { if !folder.isEmpty { try write(file.text, to: path) } } catch {
+                Output.problem("\(error)", of: "render")
+                return 1
+            }
+            facts.append(
+                .object([
+                    .init("host", .string(host)), .init("path", .string(folder.isEmpty ? file.path : path)),
+                    .init("text", .string(file.text)),
+                ]))
+        }
+        if Output.isForPrograms.isMarked { Output.json(["files": .array(facts)]) }
+        return 0
+    }
+
+    private static func write(_ text: String, to path: String) throws(PKIError) {
+        if let slash = path.lastIndex(of: "/") { try KeyFile.makeFolder(String(path[..<slash]), mode: 0o755) }
+        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+    }
+}

@@ -1,0 +1,74 @@
+// `covey certs renew` and `covey certs repair`: choose the hosts and check that they can be reached. `CertificateRenewal` does the
+// work.
+
+import CLI
+import Operations
+import Planner
+import Protobuf
+
+extension Verb {
+    static let renewCertificates = Verb.onFleet(
+        Command("renew", "[HOST...]", "new keys and certificates, host by host, without a restart", options: Options.usual)
+    ) { command, fleet throws(FleetFailure) in
+        let view = await fleet.look()
+        let ledger = try view.activeLedger()
+        let members = ledger.members.map(\.name)
+        for name in command.words { _ = try fleet.host(name) }
+        let names = command.words.isEmpty ? members : command.words
+        let silent = names.filter { view.agents[$0] == nil }
+        if let name = silent.first {
+            let why = await fleet.agents.endedIdentities(silent)[name].map { "; " + AgentIdentity.ended(name, $0) } ?? ""
+            throw FleetFailure(code: 3, text: "the agent of \(name) does not answer; nothing was renewed\(why)")
+        }
+        // Spare hosts have no member's certificates, but their agents have their own.
+        let others = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] != nil && !members.contains($0) }
+        try await fleet.carryOut(CertificateRenewal(recorded: names + (command.words.isEmpty ? others : [])))
+        return 0
+    }
+
+    /// This needs no quorum, because it asks only the agents.
+    static let repairCertificates = Verb.onFleet(
+        Command(
+            "repair", "[HOST...]", "renew certificates that are expired or wrong, host by host",
+            description: """
+                Uses the agents' own connections, so it needs neither a quorum nor any valid certificate of the cluster. Without arguments
+                it repairs the hosts whose agents report a problem.
+                """, options: Options.usual)
+    ) { command, fleet throws(FleetFailure) in
+        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
+        let ledger = try Fleet.View(agents: seen, members: [:]).activeLedger()
+        let members = ledger.members.map(\.name)
+        for name in command.words where !members.contains(name) {
+            throw FleetFailure(code: 2, text: "\(name) is not a member of \(fleet.cluster)")
+        }
+        let names = command.words.isEmpty ? fleet.damaged(members, seen) : command.words
+        for name in names where seen[name] == nil {
+            throw FleetFailure(code: 3, text: "the agent of \(name) does not answer; nothing was repaired")
+        }
+        if names.isEmpty {
+            Output.data("Nothing to repair: all certificates that were seen are good.\n")
+            return members.allSatisfy { seen[$0] != nil } ? 0 : 1
+        }
+        try await fleet.carryOut(CertificateRepair(recorded: names))
+        return 0
+    }
+}
+
+extension Fleet {
+    /// The members whose agents report a bad certificate. Prints each problem.
+    fileprivate func damaged(_ members: [String], _ seen: [String: AgentPB.ObserveResponse]) -> [String] {
+        members.filter { name in
+            guard let agent = seen[name] else {
+                events.tell(name, "its agent does not answer; it is left alone")
+                return false
+            }
+            let problems = LeafKind.inUse(inventory).compactMap { kind -> String? in
+                let leaf = agent.certificates.first { $0.name == kind.rawValue }
+                let problem = leaf.map(\.problem) ?? "is missing"
+                return problem.isEmpty ? nil : "\(kind.rawValue) \(problem)"
+            }
+            for problem in problems { events.tell(name, problem) }
+            return !problems.isEmpty
+        }
+    }
+}

@@ -1,0 +1,267 @@
+// `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Data that is left on them is set aside.
+
+import CLI
+import CoveyClient
+import Crypto
+import Formats
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Recovery
+
+extension Options {
+    /// The options for restoring a whole cluster.
+    static let restoring =
+        usual + [
+            confirm, budget, Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
+            Option("dry-run", .bool, "Only show what would be lost or restored."),
+            Option(
+                "through", .text,
+                "To enroll hosts: a command that runs programs on a host instead of ssh. HOST in it stands for the host's name."),
+            backupIdentity,
+        ] + backupMoment + backupPlace
+    static let restoringPointless: [Pointless] = [
+        .beside("to", "file"), .beside("dry-run", "confirm", "budget", "through"), .beside("at", "revision"),
+    ]
+}
+
+extension Verb {
+    static let restore = Verb.restoring(
+        Command(
+            "restore", "[BACKUP]", "make the cluster again from a backup, on the same hosts or on new ones",
+            description: """
+                BACKUP is a snapshot file made by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command says what will
+                be lost and asks for the cluster's name. Old data is set aside, old members can never join again, and revisions jump
+                ahead.
+                With --identity, --target, --at or --revision the backup comes from a target instead: by default the latest one, with all
+                changes since. A machine that knows nothing of the cluster gets the certificate authorities from the backup, too, and
+                enrolls the hosts over ssh.
+                With --key or --prefix the cluster keeps running, and only those keys are restored, unless somebody has changed them
+                since.
+                """,
+            options: Options.restoring + [
+                Option("key", .text, "Restore only this key, into the cluster that is running."),
+                Option("prefix", .text, "Restore only keys with this prefix, into the cluster that is running."),
+                Option("overwrite", .bool, "With --key or --prefix: also overwrite what was changed since the backup."),
+            ]),
+        pointless: Options.restoringPointless + [
+            .beside("key", "prefix", "confirm", "budget", "to", "through"),
+            .beside("prefix", "confirm", "budget", "to", "through"),
+        ])
+
+    static func restoring(_ definition: Command, pointless: [Pointless], alone: @escaping Alone = { _ in nil }) -> Verb {
+        Verb.onInventory(definition, pointless: pointless, alone: alone) { restore($0) }
+    }
+
+    private static func restore(_ command: FleetCommand) -> Int32 {
+        guard BackupFetch.isMeant(command) else {
+            return command.run { command, fleet throws(FleetFailure) in
+                try await BackupRestore(command: command, fleet: fleet, fetched: nil).run()
+            }
+        }
+        let isForAll = !["dry-run", "key", "prefix"].contains(where: command.values.isSet)
+        let backup: FetchedBackup
+        do { backup = try BackupFetch(command).run(isForAll: isForAll) } catch {
+            let failure = error as? FleetFailure
+            Output.problem(failure?.text ?? "\(error)", of: command.name)
+            return failure?.code ?? 1
+        }
+        let code: Int32
+        if command.values.bool("dry-run") && !BackupFetch(command).isOperators {
+            // No host can be asked from here yet.
+            if Output.isForPrograms.isMarked {
+                Output.json([
+                    "cluster": .string(command.inventory.name), "backup": .string(backup.title), "moment": .string("\(backup.moment)"),
+                ])
+            }
+            Output.data("\(command.inventory.name) would be restored from \(backup.title), as it was at \(backup.moment)\n")
+            code = 0
+        } else {
+            code = command.run { command, fleet throws(FleetFailure) in
+                try await BackupRestore(command: command, fleet: fleet, fetched: backup).run()
+            }
+        }
+        // An operation that stopped midway still needs the file to continue.
+        if code != 4 { backup.remove() }
+        return code
+    }
+}
+
+private struct BackupRestore {
+    let command: FleetCommand
+    let fleet: Fleet
+    /// Nil when the user gave a snapshot file.
+    let fetched: FetchedBackup?
+    private var cluster: String { fleet.cluster }
+
+    func run() async throws(FleetFailure) -> Int32 {
+        guard let path = fetched?.path ?? command.words.first else {
+            throw FleetFailure(
+                code: 2, text: "name a backup: a snapshot file; or take one from a target: covey restore --identity KEY-FILE")
+        }
+        for option in ["key", "prefix"] where command.values.isSet(option) {
+            return try await putBack(command.values.text(option), isPrefix: option == "prefix", from: path)
+        }
+        guard !command.values.isSet("overwrite") else {
+            throw FleetFailure(code: 2, text: "--overwrite is for --key and --prefix; without them everything is replaced")
+        }
+        return try await restore(path)
+    }
+
+    private func restore(_ path: String) async throws(FleetFailure) -> Int32 {
+        let backup = try SnapshotFacts(path)
+        let view = await fleet.look()
+        let members = view.ledger?.members.filter(\.wasStarted).map(\.name) ?? []
+        // Hosts that are no longer in the inventory cannot be stopped from here.
+        let hosts = fleet.inventory.hosts.map(\.name)
+        let absent = hosts.filter { view.agents[$0] == nil } + members.filter { !hosts.contains($0) }
+        guard let host = fleet.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
+            throw FleetFailure(
+                code: 3,
+                text: "no agent of a voter answers, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
+                    + fleet.file.path)
+        }
+        let seen = await lastRevision(view, members.isEmpty ? nil : await fleet.rescue.survey(view))
+        guard let bump = RevisionJump.bump(restored: backup.revision, seen: seen ?? 0) else { throw .noRevisionsLeft(seen ?? 0) }
+        let apiServers = isForKubernetes ? try await fleet.apiServers.hosts(hosts.filter { view.agents[$0] != nil }) : []
+        let text =
+            words(backup, path, seen, view, host.name) + (isForKubernetes ? kubernetesWords(apiServers) : "")
+            + Absence.words(absent.filter(members.contains))
+        guard !command.values.bool("dry-run") else {
+            if Output.isForPrograms.isMarked {
+                Output.json([
+                    "cluster": .string(cluster), "backup": .string(fetched?.title ?? path), "host": .string(host.name),
+                    "revision": .number(backup.revision), "records": .number(backup.records),
+                    "lastRevisionSeen": seen.map { .number($0) } ?? .null, "absent": .array(absent.map { .string($0) }),
+                ])
+            }
+            Output.data(text)
+            return 0
+        }
+        try command.confirm(text)
+        var founding = FoundingOrder(
+            host, cluster, ended: view.ledger?.token ?? fetched?.token ?? "",
+            backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
+        founding.apiServers = apiServers
+        try await fleet.carryOut(Restoration(founding))
+        fleet.events.tell("\(cluster) is back \(EventLines.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
+        return 0
+    }
+
+    private var isForKubernetes: Bool { command.name.hasPrefix("kubeadm") }
+
+    private func kubernetesWords(_ hosts: [String]) -> String {
+        guard hosts.isEmpty else {
+            return "  - The API servers on \(hosts.joined(separator: ", ")) are stopped first, and started again at the end.\n"
+        }
+        return """
+              - No API server runs on these hosts. On each node of the control plane type this before you go on:
+                    mkdir -p /etc/kubernetes/set-aside
+                    mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/set-aside/
+                and this when it is done:
+                    mv /etc/kubernetes/set-aside/kube-apiserver.yaml /etc/kubernetes/manifests/
+                    kubectl get --raw /readyz
+
+            """
+    }
+
+    /// Writes the keys into the running cluster.
+    private func putBack(_ key: String, isPrefix: Bool, from path: String) async throws(FleetFailure) -> Int32 {
+        guard let program = MemberProcess.ownProgram() else { throw FleetFailure(text: "cannot find this program in /proc") }
+        let answer = DataTool(program: program, isUnit: false).run(["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
+        // The output is not JSON when the command failed.
+        guard answer.isGood, let json = try? JSONValue(parsing: answer.output), let keys = KeysPutBack(json) else {
+            throw FleetFailure(code: 2, text: "\(path): \(answer.complaint)")
+        }
+        guard !keys.pairs.isEmpty else {
+            throw FleetFailure(code: 3, text: "\(path) has no key \(isPrefix ? "that begins with " : "")\(key)")
+        }
+        let healthy = await fleet.members(fleet.inventory.hosts).filter { $0.value.isHealthy }.keys.sorted()
+        let client = try fleet.memberClient(healthy)
+        defer { client.close() }
+        let (overwrites, isDryRun) = (command.values.bool("overwrite"), command.values.bool("dry-run"))
+        var counts: [KeysPutBack.Outcome: Int] = [:]
+        for pair in keys.pairs {
+            try fleet.goOn(before: String(decoding: pair.key, as: UTF8.self))
+            do throws(ClientError) {
+                let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
+                counts[outcome, default: 0] += 1
+                if outcome == .newer { Output.data("newer, left alone: \(String(decoding: pair.key, as: UTF8.self))\n") }
+            } catch { throw FleetFailure(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
+        }
+        let written = (counts[.back] ?? 0) + (counts[.replaced] ?? 0)
+        if Output.isForPrograms.isMarked {
+            Output.json([
+                "isDryRun": .bool(isDryRun), "keys": .number(keys.pairs.count), "putBack": .number(written),
+                "same": .number(counts[.same] ?? 0), "changedSince": .number(counts[.newer] ?? 0),
+            ])
+        }
+        Output.data(
+            "\(isDryRun ? "would put back" : "put back") \(written) of \(keys.pairs.count) keys; \(counts[.same] ?? 0) are as they were, "
+                + "\(counts[.newer] ?? 0) were changed since\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
+        if written > 0, keys.pairs.contains(where: \.hadLease) {
+            Output.data("Some of them had leases that no longer exist: these keys stay until somebody deletes them.\n")
+        }
+        return 0
+    }
+
+    /// The highest revision that any remaining host knows.
+    private func lastRevision(_ view: Fleet.View, _ survey: Survey?) async -> Int64? {
+        let told = view.members.values.compactMap(\.facts?.revision)
+        return (told + (survey?.ranked.compactMap { $0.remains?.revisionMax } ?? [])).max()
+    }
+
+    private func words(_ backup: SnapshotFacts, _ path: String, _ seen: Int64?, _ view: Fleet.View, _ host: String) -> String {
+        let age = fetched.map { "it is from \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
+        var lines = [
+            "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
+        ]
+        if let seen, seen - backup.revision >= RevisionJump.distance {
+            lines.append(
+                "LOST: everything since then. The cluster was restored or recovered after this backup, and is at revision \(seen).")
+        } else if let seen, seen > backup.revision {
+            lines.append("LOST: up to \(seen - backup.revision) changes since then: the cluster reached revision \(seen).")
+        } else {
+            lines.append(
+                seen == nil
+                    ? "LOST: everything written after the backup. No host that answers knows how much that is."
+                    : "No host that answers has anything newer.")
+        }
+        let serving = view.members.filter { $0.value.isHealthy }.keys.sorted()
+        if !serving.isEmpty {
+            lines.append("The cluster serves now: \(serving.joined(separator: ", ")) are stopped, and their data is set aside.")
+        }
+        return "\(cluster) continues from this backup, beginning on \(host):\n" + lines.map { "  - \($0)\n" }.joined()
+    }
+}
+
+/// Checks that a snapshot file is complete, and reads what it contains.
+struct SnapshotFacts {
+    var revision: Int64
+    var records: Int64
+    var bytes: UInt64
+    var sha256: String
+    /// Seconds since 1970.
+    var written: Int64
+
+    init(_ path: String) throws(FleetFailure) {
+        written = try FilePieces(path).modified
+        let facts: FileDigest.Facts
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw FleetFailure(code: 2, text: "\(error)") }
+        guard SnapshotFile.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
+            throw FleetFailure(
+                code: 2,
+                text: "\(path) is not a complete snapshot: it has no SHA-256 at its end. It was cut off, or is not an etcd snapshot")
+        }
+        guard let program = MemberProcess.ownProgram() else { throw FleetFailure(text: "cannot find this program in /proc") }
+        // Runs in a process of its own, as everywhere, because the file may come from anybody.
+        let answer = DataTool(program: program, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
+        // The output is not JSON when the command failed.
+        guard answer.isGood, let json = try? JSONValue(parsing: answer.output), let revision = json["revision"]?.int64,
+            let records = json["totalKey"]?.int64
+        else { throw FleetFailure(code: 2, text: "\(path): \(answer.complaint)") }
+        (self.revision, self.records, bytes, sha256) = (revision, records, facts.size, facts.sha256)
+    }
+}

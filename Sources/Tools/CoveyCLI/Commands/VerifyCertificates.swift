@@ -1,0 +1,50 @@
+// `covey certs verify`: shows which certificates the members' ports present, as seen from every host.
+
+import CLI
+import JSON
+import Operations
+import Planner
+
+extension Verb {
+    static let verifyCertificates = Verb.onFleet(
+        Command(
+            "verify", Options.inventory, "test TLS handshakes from every host to every port of every other",
+            description: "Exit codes: 0 all succeed, 1 some do not.", options: Options.usual)
+    ) { command, fleet throws(FleetFailure) in try await command.verify(fleet) }
+}
+
+extension FleetCommand {
+    fileprivate func verify(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+        let seen = await fleet.agents.observe(inventory.hosts.map(\.name), inventory.name)
+        let ledger = try Fleet.View(agents: seen, members: [:]).activeLedger()
+        let hosts = inventory.hosts.filter { host in ledger.members.contains { $0.name == host.name } }
+        guard !AuthorityRole.inUse(inventory).isEmpty else {
+            throw FleetFailure(code: 3, text: "nothing to test: \(inventory.openTraffic ?? "")")
+        }
+        let checks = await fleet.handshakes.shakeHands(hosts)
+        var rows = [["FROM", "TO", "PORT", "SERIAL", "RESIDUAL TIME", "RESULT"]]
+        for check in checks {
+            let shown = check.handshake
+            rows.append([
+                check.from, check.edge.host, "\(check.edge.role) \(check.edge.port)",
+                shown.serial.isEmpty ? "-" : String(shown.serial.prefix(16)),
+                shown.serial.isEmpty ? "-" : CertificateTime.left(shown.notAfter),
+                shown.failure.isEmpty ? "ok" : "FAILED: \(shown.failure)",
+            ])
+        }
+        let failed = checks.count(where: { !$0.handshake.failure.isEmpty })
+        if values.asJSON {
+            let all = checks.map { check in
+                JSONValue.object([
+                    .init("from", .string(check.from)), .init("to", .string(check.edge.host)), .init("role", .string(check.edge.role)),
+                    .init("port", .number(check.edge.port)), .init("serial", .string(check.handshake.serial)),
+                    .init("notAfter", .number(check.handshake.notAfter)), .init("failure", .string(check.handshake.failure)),
+                ])
+            }
+            Output.json(["succeeded": .number(checks.count - failed), "handshakes": .array(all)])
+            return failed == 0 ? 0 : 1
+        }
+        Output.data(Columns.text(rows) + "\(checks.count - failed) of \(checks.count) handshakes succeed\n")
+        return failed == 0 ? 0 : 1
+    }
+}

@@ -1,0 +1,126 @@
+// `covey who`: who changed a key last. The cluster has the revision of that change, and the access log of the member that took the
+// call has the rest. Agents look on their hosts; without them the files on this machine are read.
+//
+// Exit codes: 0 it is known, 1 it is not, or nobody could be asked.
+
+import CLI
+import CoveyClient
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import Telemetry
+
+extension Verb {
+    static let who = Verb.onInventory(
+        Command(
+            "who", "KEY", "who changed a key last, when, and from where",
+            description: """
+                It finds the change in the access logs of the members: the inventory's spec.server.accessLog switches them on. A log
+                tells of the time since then, and as far back as its files go.
+                Exit codes: 0 it is known, 1 it is not.
+                """,
+            options: Options.usual)
+    ) { command in
+        guard let key = command.words.first, !key.isEmpty, command.words.count == 1 else {
+            Output.problem("want one key, such as /registry/secrets/default/token", of: "who")
+            return 2
+        }
+        let look = ClusterLook(command.file, stateFolder: command.values.text("state-dir"))
+        return WhoCommand(look: look, key: Array(key.utf8), asJSON: command.values.asJSON).run()
+    }
+}
+
+private struct WhoCommand: Sendable {
+    let look: ClusterLook
+    let key: [UInt8]
+    let asJSON: Bool
+
+    func run() -> Int32 {
+        do {
+            try look.prepare()
+            let agents = try look.agents()
+            let loop = try EventLoop()
+            let (mailbox, outcome) = (loop.mailbox, Outcome(loop))
+            Task {
+                let story = await story(agents)
+                if asJSON { Output.document(story.json) } else { Output.data(story.text) }
+                mailbox.post {
+                    outcome.code = story.change == nil ? 1 : 0
+                    outcome.loop.stop()
+                }
+            }
+            loop.run()
+            return outcome.code
+        } catch let error as UpCommand.Refused {
+            Output.problem(error.text, of: "who")
+            return error.code
+        } catch {
+            Output.problem("\(error)", of: "who")
+            return 1
+        }
+    }
+
+    private func story(_ agents: Agents?) async -> AccessStory {
+        var silence: String?
+        var current: AccessStory.Current?
+        do throws(ClientError) {
+            var configuration = ClientConfiguration(endpoints: look.file.inventory.voters.map(\.clientURL), timeout: .seconds(5))
+            configuration.tls = look.credentials.tls
+            let pair = try await Client(configuration).kv.range(RangeRequest(key: key)).kvs.first
+            current = pair.map { .init(revision: $0.modRevision, created: $0.createRevision, version: $0.version, lease: $0.lease) }
+        } catch { silence = "\(error)" }
+        let order = WhoChanged(revision: current?.revision ?? 0, key: key)
+        let hosts = look.file.inventory.hosts.map(\.name)
+        let findings = await hosts.sideBySide { host in
+            if let agents { await ask(agents, order, host) } else { await onOwnThread { readHere(order, host) } }
+        }
+        return AccessStory(
+            name: String(decoding: key, as: UTF8.self), current: current, silence: silence,
+            findings: zip(hosts, findings).map { (host: $0, finding: $1) })
+    }
+
+    private func ask(_ agents: Agents, _ order: WhoChanged, _ host: String) async -> AccessFinding {
+        let question = Ordered(order, header: AgentPB.StepHeader(cluster: look.file.inventory.name, step: WhoChanged.name))
+        do throws(FleetFailure) {
+            let answer: OrderAnswer = try await agents.call(host, Ordered<WhoChanged>.method, question, seconds: 30, isStep: false)
+            return AccessFinding(answer.facts)
+        } catch { return AccessFinding(trouble: "not asked: \(error.text)") }
+    }
+
+    /// Without agents: the member of a local cluster, or this host's own.
+    private func readHere(_ order: WhoChanged, _ host: String) -> AccessFinding {
+        let inventory = look.file.inventory
+        guard let log = inventory.accessLog else { return AccessFinding() }
+        let isLocal = inventory.supervisor == .processes
+        guard isLocal || isThisHost(host) else {
+            return AccessFinding(trouble: "its log is on that host, and an operator's identity, which could ask there, is not here")
+        }
+        if log.isJournal {
+            return AccessFinding(trouble: "its log is in the journal; see: journalctl -t \(AccessWriter.journalIdentifier)")
+        }
+        let place = isLocal ? look.folder.accessLog(host) : HostFiles.accessLog(inventory.name)
+        do throws(SystemError) {
+            let found = try AccessSearch(revision: order.revision, key: order.key).run(in: place)
+            return AccessFinding(place: place, line: found.line, since: found.since)
+        } catch { return AccessFinding(trouble: "its access log cannot be read: \(error)") }
+    }
+
+    /// By the name its member has, which is in the settings the agent has written.
+    private func isThisHost(_ host: String) -> Bool {
+        let path = HostFiles.configurationFolder(look.file.inventory.name) + "/server.yaml"
+        guard let settings = try? KeyFile.read(path).bytes else { return false }
+        return SettingsDifference.settings(String(decoding: settings, as: UTF8.self)).contains("name: \"\(host)\"")
+    }
+
+    // Written and read on the loop's thread.
+    private final class Outcome: @unchecked Sendable {
+        let loop: EventLoop
+        var code: Int32 = 1
+        init(_ loop: EventLoop) { self.loop = loop }
+    }
+}

@@ -1,0 +1,53 @@
+// Tells people how to connect to the cluster with etcdctl: as environment variables in a file, and as text to paste.
+
+import Inventory
+import JSON
+import Operations
+import Recovery
+
+struct ClientEnvironment {
+    let inventory: Inventory
+    let folder: StateFolder
+
+    init(_ inventory: Inventory, _ folder: StateFolder) {
+        self.inventory = inventory
+        self.folder = folder
+    }
+
+    var endpoints: String { inventory.voters.map(\.clientURL).joined(separator: ",") }
+
+    private var variables: [(key: String, value: String)] { [("ETCDCTL_API", "3"), ("ETCDCTL_ENDPOINTS", endpoints)] + certificates }
+
+    private var certificates: [(key: String, value: String)] {
+        let own = Credentials(toMembersOf: inventory, in: folder.client)
+        return own.areNone ? [] : [("ETCDCTL_CACERT", own.trustedCA), ("ETCDCTL_CERT", own.certificate), ("ETCDCTL_KEY", own.key)]
+    }
+
+    var file: String {
+        "# etcdctl for cluster \(inventory.name); in a shell: . \(ShellWord.quoted(folder.environment))\n"
+            + variables.map { "export \($0.key)=\(ShellWord.quoted($0.value))\n" }.joined()
+            // What another cluster has left in the shell must not count for one without TLS.
+            + (certificates.isEmpty ? "unset ETCDCTL_CACERT ETCDCTL_CERT ETCDCTL_KEY\n" : "")
+    }
+
+    var json: JSONValue { .object(variables.map { .init($0.key, .string($0.value)) }) }
+
+    func instructions(_ statusCommand: String, page: String?) -> String {
+        """
+
+          look at it \(page ?? "covey ui")
+          endpoints  \(endpoints)
+          metrics    \(inventory.voters.map { "http://127.0.0.1:\($0.metricsPort)/metrics" }.joined(separator: " "))
+          state      \(folder.root)
+
+          In another shell:
+            . \(ShellWord.quoted(folder.environment))
+            etcdctl put greeting hello && etcdctl get greeting
+            \(statusCommand)
+
+          Ctrl-C stops it; the same command starts it again with its data.
+
+
+        """
+    }
+}

@@ -1,0 +1,154 @@
+// The certificates of a local cluster. There are two authorities, because a client must not be able to act as a member. Each member
+// has one certificate for clients and one for members, and the operator has one. Good certificates are kept; those that are due, do
+// not fit or cannot be read are replaced with new keys.
+
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+
+struct LocalCertificates {
+    private static let second: Int64 = 1_000_000_000
+
+    let folder: StateFolder
+    let inventory: Inventory
+    /// Seconds since 1970.
+    let now: Int64
+    /// What was created, one line each.
+    private(set) var events: [String] = []
+
+    init(_ folder: StateFolder, _ inventory: Inventory, now: Int64) {
+        self.folder = folder
+        self.inventory = inventory
+        self.now = now
+    }
+
+    mutating func ensure() throws(PKIError) {
+        for role in AuthorityRole.allCases where role.settings(inventory).leaves != nil {
+            throw .library(
+                what: "spec.tls.\(role.rawValue)CA", reason: "mode leaves is for hosts with agents; leave it out, covey up makes its own")
+        }
+        for role in AuthorityRole.allCases where role.settings(inventory).isNone {
+            throw .library(
+                what: "spec.tls.\(role.rawValue)CA", reason: "mode none is for hosts with agents; leave it out, covey up always has TLS")
+        }
+        let clients = try authority(.client)
+        let peers = try authority(.peer)
+        for host in inventory.voters {
+            let tls = folder.tls(host.name)
+            try KeyFile.makeFolder(tls)
+            let newClientCA = try copy(clients.certificate, to: "\(tls)/\(CertificateFiles.clientCA)")
+            let newPeerCA = try copy(peers.certificate, to: "\(tls)/\(CertificateFiles.peerCA)")
+            let names =
+                [host.address, host.name, "localhost", "127.0.0.1", "::1"] + (inventory.extraNames[host.name] ?? [])
+            try leaf(
+                "certificate of \(host.name) for clients", clients, "\(tls)/\(CertificateFiles.server)",
+                "\(tls)/\(CertificateFiles.serverKey)", profile(host.name, names), newCA: newClientCA)
+            // Members connect by peer URL and recognise each other by address.
+            try leaf(
+                "certificate of \(host.name) for members", peers, "\(tls)/\(CertificateFiles.peer)",
+                "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
+                newCA: newPeerCA)
+        }
+        try KeyFile.makeFolder(folder.client)
+        let newCA = try copy(clients.certificate, to: folder.client + "/ca.crt")
+        // When users are enabled, a certificate with this name is the user root.
+        var operatorProfile = profile("root", [])
+        operatorProfile.usages = [.client]
+        try leaf(
+            "certificate of the operator", clients, folder.client + "/client.crt", folder.client + "/client.key",
+            operatorProfile,
+            newCA: newCA)
+    }
+
+    private func profile(_ name: String, _ hosts: [String]) -> CertificateProfile {
+        var seen: Set<String> = []
+        return CertificateProfile(
+            commonName: name, organizations: [inventory.name], hosts: hosts.filter { seen.insert($0).inserted },
+            usages: [.server, .client], now: now, validitySeconds: inventory.leafLifetime / Self.second)
+    }
+
+    // MARK: Authorities
+
+    /// The existing authority; nil before the first start.
+    func existing(_ role: AuthorityRole) throws(PKIError) -> CertificateAuthority? {
+        if let given = try GivenAuthority(role.settings(inventory), now: now) { return given.authority }
+        let (certificate, key) = files(role)
+        // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
+        // missing certificate is an error.
+        let isInUse = KeyFile.exists(key) && inventory.hosts.contains { folder.hasData($0.name) }
+        guard KeyFile.exists(certificate) || isInUse else { return nil }
+        guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
+        let authority = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
+        guard first.secondsLeft(now: now) > 0 else {
+            throw .library(
+                what: certificate, reason: "the authority for \(role.rawValue)s has expired; its rotation is a procedure of its own")
+        }
+        return authority
+    }
+
+    private func files(_ role: AuthorityRole) -> (certificate: String, key: String) {
+        ("\(folder.pki)/\(role.rawValue)-ca.crt", "\(folder.pki)/\(role.rawValue)-ca.key")
+    }
+
+    private mutating func authority(_ role: AuthorityRole) throws(PKIError) -> CertificateAuthority {
+        if let there = try existing(role) { return there }
+        let (certificate, key) = files(role)
+        let lifetime = role.settings(inventory).lifetime
+        try KeyFile.makeFolder(folder.pki)
+        let made = try CertificateAuthority.create(
+            name: "\(inventory.name) \(role.rawValue) CA", organizations: [inventory.name], now: now,
+            validitySeconds: lifetime / Self.second)
+        try KeyFile.write(made.key.pem, to: key, mode: 0o600)
+        try KeyFile.write(made.certificate.pem, to: certificate, mode: 0o644)
+        events.append("made the authority for \(role.rawValue)s, valid \(DurationText.format(lifetime))")
+        return made
+    }
+
+    /// True when there was another authority, or none. The certificates that it issued are then of no use.
+    private func copy(_ certificate: Certificate, to path: String) throws(PKIError) -> Bool {
+        // An unreadable copy is simply written again.
+        if let there = try? Certificate.load(path).first, there.fingerprint == certificate.fingerprint { return false }
+        try KeyFile.write(certificate.pem, to: path, mode: 0o644)
+        return true
+    }
+
+    // MARK: Leaves
+
+    private mutating func leaf(
+        _ what: String, _ authority: CertificateAuthority, _ path: String, _ keyPath: String,
+        _ profile: CertificateProfile,
+        newCA: Bool
+    ) throws(PKIError) {
+        guard let reason = whyMake(path, keyPath, profile, newCA) else { return }
+        let key = try PrivateKey.generate()
+        let certificate = try authority.issue(profile, for: key)
+        // A server that reads the files in between sees a mismatched pair. It keeps the old one and looks again.
+        try KeyFile.write(key.pem, to: keyPath, mode: 0o600)
+        try KeyFile.write(certificate.pem, to: path, mode: 0o644)
+        events.append(
+            "made the \(what)\(reason.isEmpty ? "" : " (\(reason))"), valid \(DurationText.format(inventory.leafLifetime))"
+        )
+    }
+
+    /// Why the pair must be made; nil when the one on disk is good, empty when there is none.
+    private func whyMake(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
+        guard KeyFile.exists(path), KeyFile.exists(keyPath) else { return "" }
+        // A new pair solves any problem with the files.
+        guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),
+            certificate.belongs(to: key)
+        else { return "the old one cannot be read" }
+        if newCA { return "another authority issued the old one" }
+        let life = certificate.notAfter - certificate.notBefore
+        if Double(now - certificate.notBefore) >= Double(life) * inventory.renewAt {
+            return certificate.notAfter < now ? "the old one has expired" : "the old one is due"
+        }
+        if let missing = profile.hosts.first(where: { !certificate.isValid(forHost: $0) }) {
+            return "the old one lacks \(missing)"
+        }
+        return nil
+    }
+}

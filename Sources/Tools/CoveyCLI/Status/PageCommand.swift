@@ -1,0 +1,52 @@
+// `covey ui`: serves the status page of any cluster that this machine may see, for a browser on this machine. The data is fetched
+// with the operator's own certificates, so the hosts need not open a port for it.
+
+import CLI
+import Console
+import Inventory
+import Linux
+import Operations
+import Planner
+
+extension Verb {
+    static let page = Verb.local(
+        Command(
+            "ui", Options.inventory, "show the cluster's status page in a browser",
+            description: """
+                Prints a link to a page on this machine, and serves it until Ctrl-C. The link opens once, for the browser that opens it
+                first, within ten minutes. The page shows what `covey status` says, the last hours, and what is being done; it changes
+                nothing.
+                """,
+            options: [
+                Options.localFile, Options.localState,
+                Option("listen", .text, "ADDRESS:PORT of this machine; without it a free port."),
+            ]), tellsWarnings: false
+    ) { file, values in
+        do {
+            let look = ClusterLook(file, stateFolder: values.text("state-dir"))
+            try look.prepare()
+            let loop = try EventLoop()
+            // Must come before any thread is created, because threads inherit the blocked signals.
+            let signals = try SignalWatch(loop) { _ in loop.stop() }
+            let gateway = try Gateway(loop, look.credentials)
+            let feed = StatusPageFeed(loop, gateway, look, agents: try look.agents(), source: "this machine")
+            try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
+            if Output.isForPrograms.isMarked { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
+            Output.error("opens once, in one browser; Ctrl-C ends it\n")
+            feed.begin()
+            loop.run()
+            gateway.stop()
+            _ = consume signals
+            return 0
+        } catch let error as UpCommand.Refused {
+            Output.problem(error.text, of: "ui")
+            return error.code
+        } catch let error as StatusPageFeed.Refusal {
+            Output.problem("--listen \(values.text("listen")): \(error.text)", of: "ui")
+            return 2
+        } catch {
+            Output.problem("\(error)", of: "ui")
+            return 1
+        }
+    }
+}

@@ -1,0 +1,67 @@
+// Prints reports: once, repeatedly in the same place of a terminal, or, without a terminal, one line per change.
+
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+
+// Used on the loop's thread only.
+final class StatusScreen: @unchecked Sendable {
+    private let loop: EventLoop
+    private let asJSON: Bool
+    private let isWatching: Bool
+    private let isTerminal: Bool
+    private let isDetailed: Bool
+    private var last: ClusterReport?
+    private var lastFailure = ""
+    private(set) var code: Int32 = 1
+
+    init(_ loop: EventLoop, asJSON: Bool, isWatching: Bool, isDetailed: Bool) {
+        self.isDetailed = isDetailed
+        self.loop = loop
+        self.asJSON = asJSON
+        self.isWatching = isWatching
+        isTerminal = StandardStreams.isTerminal(STDOUT_FILENO)
+    }
+
+    /// Watching normally ends with a signal, so that is a success.
+    func end() {
+        code = 0
+        loop.stop()
+    }
+
+    func show(_ result: Result<ClusterReport, UpCommand.Refused>) {
+        switch result {
+        case .failure(let refused):
+            code = refused.code
+            if refused.text != lastFailure { Output.problem(refused.text, of: "status") }
+            lastFailure = refused.text
+            last = nil
+        case .success(let report):
+            code = isDetailed ? report.detailedExitCode : report.exitCode
+            lastFailure = ""
+            if !write(report) { loop.stop() }
+            last = report
+        }
+        if !isWatching { loop.stop() }
+    }
+
+    /// False when nobody reads the output any more.
+    private func write(_ report: ClusterReport) -> Bool {
+        guard isWatching else { return asJSON ? Output.document(PrettyJSON.text(report.json)) : put(report.text) }
+        if isTerminal && !asJSON { return put(report.text, over: "\u{1b}[H\u{1b}[2J") }
+        let lines = report.changes(since: last)
+        if lines.isEmpty { return true }
+        if asJSON { return Output.document(report.json.text() + "\n") }
+        let time = UTCTime.clock(report.observed ?? Clock.wall())
+        return put(lines.map { "\(time)  \($0)\n" }.joined())
+    }
+
+    /// `over`: our own control characters for the terminal. Those in the text are removed, because it contains what others say.
+    private func put(_ text: String, over orders: String = "") -> Bool {
+        StandardStreams.write(STDOUT_FILENO, Array((orders + PrintableText.of(text)).utf8))
+    }
+}

@@ -1,0 +1,195 @@
+// `covey top`: shows how busy the members are, live on a terminal, or once as plain text without one.
+
+import CLI
+import Console
+import CoveyClient
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+
+extension Verb {
+    static let top = Verb.local(
+        Command(
+            "top", Options.inventory, "how busy the members are, live",
+            description: """
+                Writes and reads a second, within which time 99 of 100 writes and syncs of the log ended, slow requests, what each member
+                takes, where most was written in the last hour and what grew, and which clients ask most. On a terminal until Ctrl-C; once
+                where it is piped.
+                """,
+            options: [
+                Options.localFile, Options.localState,
+                Option("interval", .duration, default: "2s", "Time between two readings."),
+                Option(
+                    "keys", .bool,
+                    "Also show which prefixes change most. This watches all keys, which costs a member as much as any watcher."),
+            ]), tellsWarnings: false
+    ) { file, values in
+        let interval = values.duration("interval")
+        guard interval >= GoDuration.second / 10, interval <= 60 * GoDuration.second else {
+            Output.problem("--interval is 100ms to 1m", of: "top")
+            return 2
+        }
+        return TopCommand(
+            look: ClusterLook(file, stateFolder: values.text("state-dir")), asJSON: values.asJSON, interval: .nanoseconds(interval),
+            countsKeys: values.bool("keys")
+        ).run()
+    }
+}
+
+private struct TopCommand {
+    let look: ClusterLook
+    let asJSON: Bool
+    let interval: Duration
+    let countsKeys: Bool
+
+    func run() -> Int32 {
+        do {
+            try look.prepare()
+            let loop = try EventLoop()
+            let isLive = StandardStreams.isTerminal(STDOUT_FILENO) && !asJSON
+            // Must come before any thread is created, because threads inherit the blocked signals.
+            let signals = isLive ? try SignalWatch(loop) { _ in loop.stop() } : nil
+            let gateway = try Gateway(loop, look.credentials)
+            let agents = try look.agents()
+            let changes = countsKeys ? try ChangeCounter(look) : nil
+            let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
+            Task {
+                do throws(UpCommand.Refused) {
+                    try await command.show(isLive: isLive, gateway, agents, changes)
+                } catch {
+                    Output.problem(error.text, of: "top")
+                    mailbox.post { outcome.code = error.code }
+                }
+                mailbox.post { outcome.loop.stop() }
+            }
+            loop.run()
+            gateway.stop()
+            _ = consume signals
+            return outcome.code
+        } catch let error as UpCommand.Refused {
+            Output.problem(error.text, of: "top")
+            return error.code
+        } catch {
+            Output.problem("\(error)", of: "top")
+            return 1
+        }
+    }
+
+    /// The first look is only the starting point for the counts.
+    private func show(isLive: Bool, _ gateway: Gateway, _ agents: Agents?, _ changes: ChangeCounter?) async throws(UpCommand.Refused) {
+        var (watch, memory) = (PaceWatch(), StatusMemory())
+        _ = watch.saw(await PaceKeeper.ask(look.file.inventory.hosts, gateway), at: Clock.monotonic())
+        _ = await Self.clients(look.file.inventory.hosts, gateway)
+        try await changes?.begin()
+        repeat {
+            // Only the end of the program cancels this.
+            try? await Task.sleep(for: interval)
+            async let counts = PaceKeeper.ask(look.file.inventory.hosts, gateway)
+            async let clients = Self.clients(look.file.inventory.hosts, gateway)
+            let report = try await look.observe(gateway, agents, &memory)
+            let told = await counts
+            let paces = watch.saw(told, at: Clock.monotonic())
+            var table = PaceTable(report: report, paces: paces, prefixes: changes?.take(at: Clock.monotonic()), clients: await clients)
+            table.busy = BusyPrefix.busiest(told)
+            table.busyNotice = BusyPrefix.notice(told)
+            if asJSON {
+                Output.document(table.json)
+            } else {
+                // Only our own control characters reach the terminal, not those in what others say.
+                let text = (isLive ? "\u{1b}[H\u{1b}[2J" : "") + PrintableText.of(table.text)
+                guard StandardStreams.write(STDOUT_FILENO, Array(text.utf8)) else { return }
+            }
+        } while isLive
+    }
+
+    /// Only Covey's members tell, and only an operator.
+    private static func clients(_ hosts: [Inventory.Host], _ gateway: Gateway) async -> [BusyClients.Client] {
+        var busy = BusyClients()
+        let pages = await hosts.sideBySide { host -> JSONValue? in
+            guard case .success(let page) = await gateway.ask(host.address, host.clientPort, BusyClients.path), page.status == 200 else {
+                return nil
+            }
+            return try? JSONValue(parsing: page.body)
+        }
+        for case let page? in pages { busy.add(page) }
+        return busy.busiest(10)
+    }
+
+    // Used on the loop's thread only.
+    private final class Outcome: @unchecked Sendable {
+        let loop: EventLoop
+        var code: Int32 = 0
+        init(_ loop: EventLoop) { self.loop = loop }
+    }
+}
+
+/// Counts changes by key prefix, by watching all keys.
+private final class ChangeCounter: Sendable {
+    private static let shown = 10
+    /// With more prefixes than this, the others are counted together.
+    private static let prefixesMax = 10_000
+    private static let depth = 2
+
+    private struct Counts: Sendable {
+        var byPrefix: [String: Int] = [:]
+        var since = Clock.monotonic()
+    }
+
+    private let client: Client
+    private let counts = Mutex(Counts())
+
+    init(_ look: ClusterLook) throws(ClientError) {
+        var configuration = ClientConfiguration(endpoints: look.file.inventory.voters.map(\.clientURL))
+        configuration.tls = look.credentials.tls
+        client = try Client(configuration)
+    }
+
+    func begin() async throws(UpCommand.Refused) {
+        let watch: Watch
+        do throws(ClientError) { watch = try await client.watch(.all) } catch {
+            throw UpCommand.Refused(code: 1, text: "cannot watch the keys: \(error)")
+        }
+        Task {
+            // The watch continues elsewhere by itself. When it ends for good, there is nothing more to count.
+            while let event = try? await watch.next() {
+                if case .changes(let changes) = event { count(changes) }
+            }
+        }
+    }
+
+    private func count(_ changes: [Change]) {
+        counts.withLock { counts in
+            for change in changes {
+                let prefix = Self.prefix(change.key.bytes)
+                let isKnown = counts.byPrefix[prefix] != nil || counts.byPrefix.count < Self.prefixesMax
+                counts.byPrefix[isKnown ? prefix : "(others)", default: 0] += 1
+            }
+        }
+    }
+
+    /// The prefix of a key: `/registry/pods/` for `/registry/pods/default/web`. A key without slashes is its own prefix.
+    private static func prefix(_ key: [UInt8]) -> String {
+        var (end, parts) = (key.startIndex, 0)
+        for place in key.indices.dropFirst() where key[place] == UInt8(ascii: "/") {
+            (end, parts) = (place + 1, parts + 1)
+            if parts == depth { break }
+        }
+        return String(decoding: end == 0 ? key[...] : key[..<end], as: UTF8.self)
+    }
+
+    /// Returns the rates since the last call.
+    func take(at now: UInt64) -> [(prefix: String, rate: Double)] {
+        let taken = counts.withLock { counts in
+            defer { counts = Counts(since: now) }
+            return counts
+        }
+        let seconds = max(0.001, Double(now &- taken.since) / 1e9)
+        return taken.byPrefix.sorted { ($1.value, $0.key) < ($0.value, $1.key) }.prefix(Self.shown).map {
+            ($0.key, Double($0.value) / seconds)
+        }
+    }
+}

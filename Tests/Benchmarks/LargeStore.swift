@@ -1,0 +1,113 @@
+// Measures a store of some 8 GB with ten million keys: how long it takes to fill, the memory of the server, its starts, and puts. It takes
+// a quarter of an hour and 30 GB of disk, so it runs only by name. The servers run one after the other, because each wants the whole
+// memory of the machine.
+
+import Glibc
+import Primitives
+import Protobuf
+import TestSupport
+
+struct LargeStore {
+    private struct Result {
+        var fill = 0.0
+        var filled = 0.0
+        var start = 0.0
+        var started = 0.0
+        var most = 0.0
+        var startKilled = 0.0
+        var puts = Outcome()
+    }
+
+    private let servers: [MeasuredServer]
+    private let keys: Int
+    private let seconds: Double
+    private let report: Report
+
+    /// With a key of 32 bytes and all numbers, five pairs fit on a page of 4 KiB.
+    private static let value = [UInt8](repeating: 0x78, count: 730)
+    private static let key = Array("/registry/pods/default/000000000".utf8)
+    /// So many fit into one frame.
+    private static let putsInOne = 20
+
+    /// `servers`: Covey and the server to compare it with.
+    init(_ servers: [MeasuredServer], keys: Int, seconds: Double, report: Report) {
+        self.servers = servers
+        self.keys = keys
+        self.seconds = seconds
+        self.report = report
+    }
+
+    func run() {
+        for server in servers { server.stop() }
+        let results = servers.map(measure)
+        for server in servers { server.startEmpty() }
+        var (a, b) = (results[0], results[1])
+        report.add(
+            "\(keys) keys of \(LargeStore.key.count) bytes, values of \(LargeStore.value.count)",
+            [
+                Figure(name: "fill, keys", unit: "1/s", ours: a.fill, theirs: b.fill, isBetterHigh: true),
+                Figure(name: "resident memory, filled", unit: "MiB", ours: a.filled, theirs: b.filled, target: 4),
+                Figure(name: "restart to the first answer", unit: "s", ours: a.start, theirs: b.start, limit: 10),
+                Figure(name: "resident memory, restarted", unit: "MiB", ours: a.started, theirs: b.started, target: 4),
+                Figure(name: "most of it during the start", unit: "MiB", ours: a.most, theirs: b.most),
+                Figure(name: "restart after SIGKILL", unit: "s", ours: a.startKilled, theirs: b.startKilled),
+                Figure(name: "put, random keys of these", unit: "1/s", ours: a.puts.rate, theirs: b.puts.rate, isBetterHigh: true),
+                Figure(name: "p99", unit: "us", ours: a.puts.latencies.percentile(0.99), theirs: b.puts.latencies.percentile(0.99)),
+                Figure(name: "server CPU per 100,000", unit: "s", ours: a.puts.cpuPer100k, theirs: b.puts.cpuPer100k),
+            ])
+    }
+
+    private func measure(_ server: MeasuredServer) -> Result {
+        var result = Result()
+        server.startEmpty()
+        result.fill = fill(server)
+        // By then postponed work is done: batches, a snapshot, and released memory.
+        sleep(15)
+        result.filled = server.mebibytes("VmRSS")
+        server.stop()
+        result.start = server.start()
+        result.most = server.mebibytes("VmHWM")
+        sleep(15)
+        result.started = server.mebibytes("VmRSS")
+        result.puts = put(server)
+        // A process that ends in its first minute may have met damage, and is not what is measured here.
+        sleep(45)
+        server.stop(SIGKILL)
+        result.startKilled = server.start()
+        server.stop()
+        server.removeData()
+        return result
+    }
+
+    /// The keys a second.
+    private func fill(_ server: MeasuredServer) -> Double {
+        let one = RequestOp(request: .requestPut(PutRequest(key: LargeStore.key, value: LargeStore.value)))
+        let template = TxnRequest(success: [RequestOp](repeating: one, count: LargeStore.putsInOne)).encoded()
+        let places = template.indices.filter { template[$0...].starts(with: LargeStore.key) }.map { $0 + LargeStore.key.count }
+        let shape = UnaryLoad.Shape(streams: 8, calls: keys / LargeStore.putsInOne)
+        let load = UnaryLoad(shape, LoadMethod("/etcdserverpb.KV/Txn"), template) { [keys] call, message in
+            for (i, place) in places.enumerated() {
+                // Visits every key once, in an order that is neither sorted nor random, but the same for both servers.
+                message.write((call * LargeStore.putsInOne + i) &* 387_420_489 % keys, endingAt: place)
+            }
+        }
+        load.run(port: server.port)
+        if load.failed > 0 { fail("\(server.name): \(load.failed) transactions failed") }
+        return Double(keys) / load.seconds
+    }
+
+    private func put(_ server: MeasuredServer) -> Outcome {
+        let template = PutRequest(key: LargeStore.key, value: LargeStore.value).encoded()
+        // Tag and length, then the key.
+        let place = 2 + LargeStore.key.count
+        var random = SeededRandom(seed: 1)
+        let cpu = server.cpuSeconds
+        let load = UnaryLoad(.init(seconds: 5 * seconds), LoadMethod("/etcdserverpb.KV/Put"), template) { [keys] _, message in
+            message.write(Int(random.next() % UInt64(keys)), endingAt: place)
+        }
+        load.run(port: server.port)
+        if load.failed > 0 { fail("\(server.name) refuses to put") }
+        return Outcome(
+            rates: [Double(load.completed) / load.seconds], count: load.completed, cpu: server.cpuSeconds - cpu, latencies: load.latencies)
+    }
+}

@@ -1,0 +1,97 @@
+// One request deletes half a million keys, and another one compacts them, while a client reads one key after the other. Whatever holds up
+// the member's thread holds up these reads.
+
+import Linux
+import Primitives
+import Protobuf
+import TestSupport
+
+struct ManyDeleted {
+    private let servers: [MeasuredServer]
+    private let report: Report
+
+    private static let keys = 500_000
+    /// So many fit into one frame.
+    private static let putsInOne = 40
+    private static let (first, end) = (Array("/registry/pods/".utf8), Array("/registry/pods0".utf8))
+    private static let serializable = RangeRequest(key: Array("bench/hot".utf8), serializable: true).encoded()
+
+    /// `servers`: Covey and the server to compare it with.
+    init(_ servers: [MeasuredServer], report: Report) {
+        self.servers = servers
+        self.report = report
+    }
+
+    func run() {
+        let results = servers.map { server in
+            server.startEmpty()
+            fill(server)
+            QuietMachine.wait(report)
+            let (turns, stolen) = (server.turns, QuietMachine.stolenMilliseconds)
+            let delete = DeleteRangeRequest(key: ManyDeleted.first, rangeEnd: ManyDeleted.end).encoded()
+            let deleted = beside(server, LoadMethod("/etcdserverpb.KV/DeleteRange"), delete, seconds: 0.2)
+            let compact = CompactionRequest(revision: Int64(ManyDeleted.keys / ManyDeleted.putsInOne) + 2).encoded()
+            // It is answered at once, and goes on for some seconds.
+            let compacted = beside(server, LoadMethod("/etcdserverpb.KV/Compact"), compact, seconds: 5)
+            let added = zip(server.turns, turns).map { (bound: $0.bound, count: $0.count - $1.count) }
+            if let all = added.last?.count, let longest = added.first(where: { $0.count == all }) {
+                report.note(
+                    "of \(all) turns while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms; "
+                        + "the machine's host took \(QuietMachine.stolenMilliseconds - stolen) ms from its processors meanwhile")
+            }
+            server.startEmpty()
+            return (deleted, compacted)
+        }
+        let (a, b) = (results[0], results[1])
+        report.add(
+            "\(ManyDeleted.keys) keys deleted by one request, and then compacted",
+            [
+                Figure(name: "delete", unit: "ms", ours: a.0.took, theirs: b.0.took),
+                Figure(name: "longest wait of a read meanwhile", unit: "ms", ours: a.0.longest, theirs: b.0.longest, limit: 10),
+                Figure(name: "longest wait while it compacts", unit: "ms", ours: a.1.longest, theirs: b.1.longest, limit: 10),
+            ])
+    }
+
+    private func fill(_ server: MeasuredServer) {
+        let load = UnaryLoad(
+            .init(connections: 1, streams: 8, calls: ManyDeleted.keys / ManyDeleted.putsInOne), LoadMethod("/etcdserverpb.KV/Txn"), []
+        ) { call, message in
+            let puts = (0..<ManyDeleted.putsInOne).map { i in
+                let key = ManyDeleted.first + Array("default/\(100_000_000 + call * ManyDeleted.putsInOne + i)".utf8)
+                return RequestOp(request: .requestPut(PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 256))))
+            }
+            message = TxnRequest(success: puts).encoded()
+        }
+        load.run(port: server.port)
+        if load.failed > 0 { fail("\(server.name) refuses to put") }
+    }
+
+    /// Sends one request and reads meanwhile, for so long at least. Returns how long the request and the longest of the reads took, in
+    /// milliseconds.
+    private func beside(
+        _ server: MeasuredServer, _ method: LoadMethod, _ message: [UInt8], seconds: Double
+    ) -> (took: Double, longest: Double) {
+        let took = Mutex(0.0)
+        let hasFailed = Mutex(false)
+        let port = server.port
+        let one = BackgroundThread(name: "one") {
+            let load = UnaryLoad(.init(connections: 1, streams: 1, calls: 1), method, message)
+            load.run(port: port)
+            hasFailed.withLock { $0 = load.failed > 0 }
+            took.withLock { $0 = load.seconds * 1000 }
+        }
+        let range = LoadMethod("/etcdserverpb.KV/Range")
+        let reads = UnaryLoad(.init(connections: 1, streams: 1, seconds: seconds), range, ManyDeleted.serializable)
+        reads.lasts = { took.withLock { $0 == 0 } }
+        reads.run(port: port)
+        one.join()
+        if hasFailed.withLock({ $0 }) {
+            if server === servers.first { fail("\(server.name) refuses \(method.path)") }
+            // On a slow machine etcd's own time limit is over before the keys are gone.
+            report.note("\(server.name) answered \(method.path) with an error; its figures are those up to then")
+        }
+        if reads.failed > 0 { fail("\(server.name) refuses to read") }
+        var latencies = reads.latencies
+        return (took.withLock { $0 }, latencies.percentile(1) / 1000)
+    }
+}

@@ -1,0 +1,129 @@
+// Measures what ten thousand new TLS connections within ten seconds mean for a client that is there already, whose puts go on at a
+// steady rate. When a server can make fewer, the connections take longer, and so do the measured puts.
+
+import Linux
+import Primitives
+import Protobuf
+import TLS
+
+struct NewcomerBench {
+    let options: BenchOptions
+    let etcd: String
+    let folder: String
+    let report: Report
+
+    func run() {
+        let certificates = BenchCertificates(in: folder)
+        for one in BenchCase.ofNewcomers where options.wants(one) {
+            let isCertified = one == .newcomersCertified
+            let flags = certificates.flags(asksClients: isCertified)
+            let servers = [
+                MeasuredServer(
+                    name: "covey", program: options.covey, extra: ["server"], port: options.port, folder: folder + "/covey-\(one)",
+                    tls: flags),
+                MeasuredServer(
+                    name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 5, folder: folder + "/etcd-\(one)",
+                    tls: flags),
+            ]
+            for server in servers { server.start() }
+            var results = [NewcomerLoad.Result(), NewcomerLoad.Result()]
+            for _ in 0..<options.rounds {
+                for (i, server) in servers.enumerated() {
+                    // Connections that end cost time and give back memory, so each round has a new process.
+                    server.stop()
+                    server.start()
+                    NewcomerLoad(puts: [server.port], tls: server.port + 2, certificates, quietSeconds: options.seconds)
+                        .run(into: &results[i], cpu: { server.cpuSeconds }, memory: { server.mebibytes("VmRSS") })
+                }
+            }
+            for server in servers { server.stop() }
+            report.add(
+                "10,000 new TLS connections offered in ten seconds" + (isCertified ? ", clients have certificates" : ""),
+                NewcomerLoad.figures(&results, report))
+        }
+    }
+}
+
+/// One server's, or one cluster's, ten thousand.
+struct NewcomerLoad {
+    struct Result {
+        var rates: [Double] = []
+        var latencies = Latencies()
+        var quietPuts = Latencies()
+        var puts = Latencies()
+        var failedPuts = 0
+        var cpu = 0.0
+        var memory = 0.0
+        var served = 0
+        var unserved = 0
+        /// Why the first of those was not served.
+        var failure: String?
+    }
+
+    static let count = 10_000
+    private static let seconds = 10.0
+    private static let putsPerSecond = 500.0
+
+    private let ports: [Int]
+    private let tls: Int
+    private let certificates: BenchCertificates
+    private let quietSeconds: Double
+
+    /// `puts`: the ports for puts, without TLS. `tls`: the port for the newcomers.
+    init(puts ports: [Int], tls: Int, _ certificates: BenchCertificates, quietSeconds: Double) {
+        self.ports = ports
+        self.tls = tls
+        self.certificates = certificates
+        self.quietSeconds = quietSeconds
+    }
+
+    func run(into result: inout Result, cpu: () -> Double, memory: () -> Double) {
+        var failed = 0
+        result.quietPuts.add(puts(quietSeconds, &failed) { false })
+        let before = (cpu: cpu(), memory: memory())
+        let newcomers = Newcomers(NewcomerLoad.count, within: NewcomerLoad.seconds, port: tls, certificates.clients())
+        result.puts.add(puts(NewcomerLoad.seconds, &failed) { newcomers.outcome == nil })
+        result.failedPuts += failed
+        result.cpu += cpu() - before.cpu
+        result.memory = max(result.memory, memory() - before.memory)
+        guard let outcome = newcomers.outcome else { fail("the puts ended before the last connection was made") }
+        newcomers.leave()
+        result.unserved += NewcomerLoad.count - outcome.served
+        result.failure = result.failure ?? outcome.failure
+        result.served += outcome.served
+        result.rates.append(Double(outcome.served) / outcome.seconds)
+        result.latencies.add(outcome.latencies)
+    }
+
+    private func puts(_ seconds: Double, _ failed: inout Int, goesOn: @escaping () -> Bool) -> Latencies {
+        let message = PutRequest(key: Array("bench/hot".utf8), value: [UInt8](repeating: 0x78, count: 256)).encoded()
+        let load = UnaryLoad(
+            .init(connections: 4, seconds: seconds, offered: NewcomerLoad.putsPerSecond), LoadMethod("/etcdserverpb.KV/Put"), message)
+        load.lasts = goesOn
+        load.run(ports: ports)
+        failed += load.failed
+        return load.latencies
+    }
+
+    /// `results`: Covey's and the other's.
+    static func figures(_ results: inout [Result], _ report: Report) -> [Figure] {
+        if let reason = results[0].failure { fail("covey: \(results[0].unserved) new connections failed: \(reason)") }
+        // That the other one loses its leader under this load is a result.
+        if let reason = results[1].failure { report.note("etcd did not serve \(results[1].unserved) new connections: \(reason)") }
+        func figure(_ name: String, _ unit: String, limit: Double? = nil, _ value: (inout Result) -> Double) -> Figure {
+            Figure(name: name, unit: unit, ours: value(&results[0]), theirs: value(&results[1]), limit: limit)
+        }
+        return [
+            Figure(
+                name: "connections made and served", unit: "1/s", ours: results[0].rates.max() ?? 0, theirs: results[1].rates.max() ?? 0,
+                isBetterHigh: true),
+            figure("first packet to first answer, p50", "us") { $0.latencies.percentile(0.5) },
+            figure("first packet to first answer, p99", "us") { $0.latencies.percentile(0.99) },
+            figure("p99 of puts without them", "us") { $0.quietPuts.percentile(0.99) },
+            figure("p99 of puts meanwhile", "us", limit: 50_000) { $0.puts.percentile(0.99) },
+            figure("puts that failed", "", limit: 0) { Double($0.failedPuts) },
+            figure("server CPU per 1,000", "s") { $0.cpu * 1000 / Double(max(1, $0.served)) },
+            figure("memory for each", "KiB") { $0.memory * 1024 / Double(count) },
+        ]
+    }
+}

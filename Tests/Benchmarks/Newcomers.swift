@@ -1,0 +1,138 @@
+// Clients that connect for the first time, so many a second, as after a server's restart: a full TLS handshake, HTTP/2, one small
+// request, and then they stay. They are this project's own client connections, on a thread of their own.
+//
+// In reality these clients have processors of their own. To take as little as possible from the server, and from the puts that are
+// timed meanwhile, their thread runs when others leave the processor free. When they cannot be served as fast as they should come, they
+// come more slowly: one thread that has thousands of handshakes under way completes none of them in time.
+
+import GRPC
+import Linux
+import Primitives
+import Protobuf
+import TLS
+import Transport
+
+// Only the thread that `init` starts uses the fields, except for `outcome`.
+final class Newcomers: @unchecked Sendable {
+    struct Outcome: Sendable {
+        var served = 0
+        /// From the start of the first one to the last answer.
+        var seconds = 0.0
+        /// From the first packet of a connection to its answer.
+        var latencies = Latencies()
+        /// Why the first of the others was not served.
+        var failure: String?
+    }
+
+    private static let underWayMax = 256
+
+    private let loop: EventLoop
+    private let dialler: GRPCDialler
+    private let address: SocketAddress
+    private let tls: TLSContext
+    private let count: Int
+    /// The nanoseconds between two of them.
+    private let interval: Double
+    private let request = framed(RangeRequest(key: Array("bench/hot".utf8)).encoded())
+    private var start: UInt64 = 0
+    private var clients: [Newcomer] = []
+    private var known = Outcome()
+    private var waiting: Int
+    private let finished = Mutex<Outcome?>(nil)
+    private var thread: BackgroundThread?
+
+    /// They come at once. The last one begins after `seconds`.
+    init(_ count: Int, within seconds: Double, port: Int, _ tls: TLSContext) {
+        do {
+            loop = try EventLoop()
+            address = try SocketAddress.resolve(host: "127.0.0.1", port: "\(port)")[0]
+        } catch { fail("\(error)") }
+        dialler = GRPCDialler(loop: loop)
+        self.tls = tls
+        self.count = count
+        waiting = count
+        interval = seconds * 1e9 / Double(count)
+        thread = BackgroundThread(name: "newcomers") { [self] in
+            BackgroundThread.yieldToOthers()
+            start = monotonic()
+            come()
+            loop.run()
+        }
+    }
+
+    /// Nil until each of them was served, or will never be.
+    var outcome: Outcome? { finished.withLock { $0 } }
+
+    /// Closes their connections.
+    func leave() {
+        loop.post { [self] in
+            dialler.closeAll(GRPCStatus(.cancelled, "the measurement is over"))
+            loop.stop()
+        }
+        thread?.join()
+    }
+
+    private func come() {
+        let now = monotonic()
+        let all = min(count, count - waiting + Newcomers.underWayMax)
+        while clients.count < all && now >= start + UInt64(Double(clients.count) * interval) {
+            let client = Newcomer(self, now)
+            clients.append(client)
+            var settings = GRPCDialler.Settings()
+            settings.authority = "127.0.0.1"
+            settings.connectTimeout = 60_000_000_000
+            settings.keepaliveTime = 0
+            do {
+                _ = try dialler.dial(address, settings, tls: tls.makeClientSession(host: "127.0.0.1"), client)
+            } catch { fail("\(error)") }
+        }
+        if clients.count < count { loop.schedule(after: 1_000_000) { [self] in come() } }
+    }
+
+    private func wasServed(since began: UInt64) {
+        known.served += 1
+        known.latencies.add(monotonic() - began)
+        countDown()
+    }
+
+    private func wasLost(_ reason: GRPCStatus) {
+        if known.failure == nil { known.failure = "\(reason)" }
+        countDown()
+    }
+
+    private func countDown() {
+        waiting -= 1
+        guard waiting == 0 else { return }
+        known.seconds = Double(monotonic() - start) / 1e9
+        let outcome = known
+        finished.withLock { $0 = outcome }
+    }
+
+    private final class Newcomer: GRPCClientConnectionOwner, GRPCCallReceiver {
+        private unowned let all: Newcomers
+        private let began: UInt64
+        private var isOver = false
+
+        init(_ all: Newcomers, _ began: UInt64) {
+            self.all = all
+            self.began = began
+        }
+
+        func connectionReady(_ connection: GRPCClientConnection) {
+            let call = connection.start(GRPCCallHead(path: "/etcdserverpb.KV/Range"), self)
+            call?.send(framed: all.request)
+            call?.finishSending()
+        }
+
+        func ended(_ outcome: GRPCCallOutcome) {
+            guard !isOver else { return }
+            isOver = true
+            if outcome.status.isOK { all.wasServed(since: began) } else { all.wasLost(outcome.status) }
+        }
+
+        func connectionClosed(_ connection: GRPCClientConnection, reason: GRPCStatus) { ended(GRPCCallOutcome(reason)) }
+        func connectionDraining(_ connection: GRPCClientConnection, tooManyPings: Bool) {}
+        func message(_ bytes: RawSpan) {}
+        func writable() {}
+    }
+}

@@ -1,0 +1,72 @@
+// Measures what it costs a member to have each of its changes backed up. As on a real host, another process writes them, sealed,
+// into a folder.
+
+import Backup
+import BackupModel
+import CoveyClient
+import Crypto
+import Glibc
+import Linux
+import Primitives
+import Protobuf
+
+enum SentChanges {
+    /// `covey-bench send-changes PORT FOLDER`: until it is ended. It prints again and again up to which revision all is sent.
+    static func run(_ arguments: [String]) {
+        guard arguments.count == 2 else { fail("send-changes: want a port and a folder") }
+        let (endpoint, folder) = ("127.0.0.1:\(arguments[0])", arguments[1])
+        Task {
+            do {
+                let client = try Client(ClientConfiguration(endpoints: [endpoint]))
+                guard let header = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1, countOnly: true)).header else {
+                    fail("send-changes: no header")
+                }
+                let history = BackupHistory(cluster: "bench", id: header.clusterId)
+                let order = ChangeRecorder.Order(
+                    history, host: "bench", programVersion: "", recipients: [AgeIdentity.generate().recipient], everySeconds: 1,
+                    ClusterClock(),
+                    endpoint: endpoint)
+                let target = TargetThread(TargetSettings(name: "bench", place: .folder(folder)))
+                let recorder = ChangeRecorder(client, target, order, after: header.revision, moment: nil)
+                Task { await recorder.run() }
+                while true {
+                    if let trouble = recorder.progress.trouble { fail("send-changes: \(trouble)") }
+                    print(recorder.progress.revision)
+                    fflush(nil)
+                    try await Task.sleep(nanoseconds: 100_000_000)
+                }
+            } catch { fail("send-changes: \(error)") }
+        }
+        while true { pause() }
+    }
+
+    /// Puts without and with somebody who sends them, by turns; the sender's processor time as well.
+    struct Result {
+        var plain = Outcome()
+        var sent = Outcome()
+        var sender = 0.0
+
+        /// The percentage of puts that is lost.
+        var loss: Double { 100 * (1 - sent.rate / plain.rate) }
+        var senderPer100k: Double { sent.count == 0 ? 0 : sender * 100_000 / Double(sent.count) }
+    }
+
+    /// The load again, with a sender beside it. Returns when the last change is sent.
+    static func measure(_ server: MeasuredServer, into folder: String, _ load: () -> Outcome) -> (outcome: Outcome, sender: Double) {
+        guard unsafe mkdir(folder, 0o700) == 0 || errno == EEXIST else { fail("mkdir \(folder): errno \(errno)") }
+        // The real unit gets a hundredth of a member's processor time while both want it (CPUWeight). Without control groups, the idle
+        // policy is nearest to that.
+        let words = ["-i", "0", CommandLine.arguments[0], "send-changes", "\(server.port)", folder]
+        let sender = MeasuredProcess("/usr/bin/chrt", words)
+        // The sender has begun to follow.
+        guard let begin = Int64(sender.readLine()) else { fail("the sender of changes ended") }
+        let outcome = load()
+        let started = monotonic()
+        while (Int64(sender.readLine()) ?? 0) < begin + Int64(outcome.count) {
+            if monotonic() - started > 60_000_000_000 { fail("changes are not sent a minute after the last") }
+        }
+        let used = sender.cpuSeconds
+        sender.stop()
+        return (outcome, used)
+    }
+}

@@ -1,0 +1,184 @@
+// Compares the whole server with a real etcd. Both run at once, and each case is measured in turns (ours, theirs, ours, theirs), so
+// that other load on the machine affects both. Throughput is that of the best round; CPU time is the server process's own, over all
+// rounds; percentiles cover all rounds. On a shared machine, trust the CPU time.
+
+import Glibc
+import Linux
+import Primitives
+import TestSupport
+
+struct BenchOptions {
+    var rounds = 3
+    var seconds = 2.0
+    var keys = 1_000_000
+    var keysInLargeStore = 10_000_000
+    /// Below those the kernel gives to whoever asks for any.
+    var port = 23_100
+    var covey = RealTools.root + "/.build/release/covey"
+    var etcd = RealTools.etcd35.map { $0 + "/etcd" }
+    var write: String?
+    /// Starts and compares nothing: sends this many calls to a running server.
+    var attached = false
+    var calls: Int?
+    var cases: [String] = []
+
+    static let usage = """
+        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey PROGRAM] [--etcd PROGRAM] [--write FILE] [CASE...]
+               covey-bench --attach PORT [--calls N] ... CASE: only the load, for a server under a profiler
+               covey-bench mvcc [KEYS] | state [ENTRIES] | storage [FOLDER]
+        A case is one of: \(BenchCase.allCases.map(\.rawValue).joined(separator: " "))
+        or the beginning of several ("put", "range"); none means all but \(BenchCase.largeStore.rawValue), which takes a quarter of
+        an hour. --write puts the table into FILE, between the lines
+        <!-- bench:begin --> and <!-- bench:end -->. Ports N to N + 33 must be free.
+        """
+
+    init?(_ arguments: [String]) {
+        var rest = arguments[...]
+        func number<Value: LosslessStringConvertible>(_ value: inout Value) -> Bool {
+            guard let text = rest.popFirst(), let parsed = Value(text) else { return false }
+            value = parsed
+            return true
+        }
+        while let argument = rest.popFirst() {
+            switch argument {
+            case "--rounds": guard number(&rounds), rounds > 0 else { return nil }
+            case "--seconds": guard number(&seconds), seconds > 0 else { return nil }
+            case "--keys":
+                guard number(&keys), keys > 0 else { return nil }
+                keysInLargeStore = keys
+            case "--port": guard number(&port) else { return nil }
+            case "--attach":
+                guard number(&port) else { return nil }
+                attached = true
+            case "--calls":
+                var count = 0
+                guard number(&count) else { return nil }
+                calls = count
+            case "--covey": guard number(&covey) else { return nil }
+            case "--etcd":
+                guard let program = rest.popFirst() else { return nil }
+                etcd = program
+            case "--write":
+                guard let file = rest.popFirst() else { return nil }
+                write = file
+            default:
+                guard BenchCase.allCases.contains(where: { $0.isMeant(by: argument) }) else { return nil }
+                cases.append(argument)
+            }
+        }
+    }
+
+    func wants(_ one: BenchCase) -> Bool {
+        // Under a profiler one case is one case.
+        attached
+            ? cases.contains(one.rawValue)
+            : cases.isEmpty ? !BenchCase.onlyByName.contains(one) : cases.contains { one.isMeant(by: $0) }
+    }
+}
+
+/// The cases, in the order in which they run.
+enum BenchCase: String, CaseIterable {
+    case echo, echoTLS = "echo-tls", idle
+    case put, putSent = "put-sent", putOne = "put-one", range, rangeSerializable = "range-serializable", rangeOne = "range-one"
+    case range1000 = "range-1000", lists, deleted, txn, watch, watchPrint = "watch-print"
+    case watchCrowd = "watch-crowd", keepAlive = "keepalive", putRandom = "put-random", million
+    case newcomers, newcomersCertified = "newcomers-certified"
+    case largeStore = "large-store"
+    case clusterPut = "cluster-put", clusterRead = "cluster-read", clusterOffered = "cluster-offered"
+    case clusterNewcomers = "cluster-newcomers", clusterRecover = "cluster-recover"
+
+    static let onlyByName: [BenchCase] = [.largeStore]
+    static let ofTheNetwork: [BenchCase] = [.echo, .echoTLS]
+    static let ofNewcomers: [BenchCase] = [.newcomers, .newcomersCertified]
+    static let ofClusters: [BenchCase] = [.clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover]
+    static let ofOneMember = allCases.filter { !(ofTheNetwork + ofNewcomers + ofClusters).contains($0) }
+
+    /// Whether `name` is the name of this case, or the beginning of it.
+    func isMeant(by name: String) -> Bool { rawValue == name || rawValue.hasPrefix(name + "-") }
+}
+
+enum ServerBench {
+    static func run(_ arguments: [String]) {
+        guard let options = BenchOptions(arguments) else {
+            print(BenchOptions.usage)
+            exit(2)
+        }
+        if options.attached {
+            let server = MeasuredServer(name: "", program: "", extra: [], port: options.port, folder: "/var/tmp/covey-bench")
+            let folder = temporaryFolder()
+            defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+            return ServerCases(options: options, covey: server, etcd: nil, report: Report(etcd: "-"), folder: folder).run()
+        }
+        guard let etcd = options.etcd, let version = version(of: etcd), unsafe access(options.covey, X_OK) == 0 else {
+            print("covey-bench: needs \(options.covey) and \(options.etcd ?? "an etcd") to compare with; `make bench` makes its own")
+            exit(1)
+        }
+        // For ten thousand connections. The servers inherit it.
+        DescriptorLimit.raise()
+        // Clients of etcd are mostly written in Go and begin with X25519, as OpenSSL does by itself. A machine's own settings may put a key
+        // exchange in front that takes ten times as long, and then that is what is measured.
+        unsafe setenv("OPENSSL_CONF", "/dev/null", 0)
+        let report = Report(etcd: "etcd " + version)
+        let folder = temporaryFolder()
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+        if BenchCase.ofTheNetwork.contains(where: options.wants) {
+            EchoBench(options: options, etcd: etcd, folder: folder, report: report).run()
+        }
+        if BenchCase.ofOneMember.contains(where: options.wants) {
+            let covey = MeasuredServer(
+                name: "covey", program: options.covey, extra: ["server"], port: options.port, folder: folder + "/covey")
+            let other = MeasuredServer(
+                name: "etcd", program: etcd, extra: ["--log-level", "error"], port: options.port + 5, folder: folder + "/etcd")
+            covey.start()
+            other.start()
+            ServerCases(options: options, covey: covey, etcd: other, report: report, folder: folder).run()
+            covey.stop()
+            other.stop()
+        }
+        if BenchCase.ofNewcomers.contains(where: options.wants) {
+            NewcomerBench(options: options, etcd: etcd, folder: folder, report: report).run()
+        }
+        if BenchCase.ofClusters.contains(where: options.wants) {
+            ClusterBench(options: options, etcd: etcd, folder: folder, report: report).run()
+        }
+        if let file = options.write { write(report.markdown((["covey-bench"] + arguments).joined(separator: " ")), into: file) }
+    }
+
+    /// From "etcd Version: 3.5.1". Nil when it is no such program.
+    private static func version(of etcd: String) -> String? {
+        guard unsafe access(etcd, X_OK) == 0 else { return nil }
+        let lines = Subprocess.run(etcd, ["--version"]).output.split(separator: "\n")
+        return lines.first { $0.hasPrefix("etcd Version:") }?.split(separator: " ").last.map(String.init)
+    }
+
+    private static func temporaryFolder() -> String {
+        var template = Array("/var/tmp/covey-bench.XXXXXX".utf8CString)
+        guard unsafe mkdtemp(&template) != nil else { fail("mkdtemp: errno \(errno)") }
+        return String(decoding: template.dropLast().map { UInt8(bitPattern: $0) }, as: UTF8.self)
+    }
+
+    private static func write(_ table: String, into file: String) {
+        let text = contents(file)
+        let (begin, end) = ("<!-- bench:begin -->\n", "<!-- bench:end -->")
+        guard let head = text.range(of: begin), let tail = text.range(of: end), head.upperBound <= tail.lowerBound else {
+            print("covey-bench: \(file) has no lines \(begin.dropLast()) and \(end)")
+            exit(1)
+        }
+        let whole = Array((text[..<head.upperBound] + table + text[tail.lowerBound...]).utf8)
+        let descriptor = unsafe open(file, O_WRONLY | O_TRUNC)
+        let count = unsafe Glibc.write(descriptor, whole, whole.count)
+        close(descriptor)
+        if count != whole.count { print("covey-bench: cannot write \(file): errno \(errno)") }
+    }
+}
+
+extension String {
+    fileprivate func range(of other: String) -> Range<Index>? {
+        var rest = self[...]
+        while !rest.isEmpty {
+            if rest.hasPrefix(other) { return rest.startIndex..<rest.index(rest.startIndex, offsetBy: other.count) }
+            rest = rest.dropFirst()
+        }
+        return nil
+    }
+}

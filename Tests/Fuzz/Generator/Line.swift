@@ -1,0 +1,82 @@
+// One connection to a member. It is opened again whenever the member closes it, which the member may do after what it was sent.
+
+import Glibc
+import Primitives
+
+struct Address: CustomStringConvertible {
+    let host: String
+    let port: UInt16
+
+    init?(_ text: String) {
+        guard let colon = text.lastIndex(of: ":"), let port = UInt16(text[text.index(after: colon)...]) else { return nil }
+        host = String(text[..<colon])
+        self.port = port
+    }
+
+    var description: String { "\(host):\(port)" }
+}
+
+protocol Line: AnyObject {
+    var address: Address { get }
+    var descriptor: Int32 { get }
+    var isConnected: Bool { get }
+    var wantsToWrite: Bool { get }
+    var sent: UInt64 { get }
+    var answered: UInt64 { get }
+    var succeeded: UInt64 { get }
+    func connect() -> Bool
+    /// Writes as many requests as may be open.
+    func fill(now: UInt64)
+    /// Called when something can be read or written.
+    func work(now: UInt64)
+}
+
+/// The socket of a line, with one buffer to send from and one to receive into.
+struct Pipe {
+    private(set) var descriptor: Int32 = -1
+    var output: [UInt8] = []
+    var input: [UInt8] = []
+
+    /// Tries for ten seconds. A member may be short of room for a moment, but it must not be gone.
+    mutating func connect(_ address: Address) -> Bool {
+        close()
+        for _ in 0..<500 {
+            descriptor = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
+            var target = sockaddr_in()
+            target.sin_family = sa_family_t(AF_INET)
+            target.sin_port = address.port.bigEndian
+            unsafe inet_pton(AF_INET, address.host, &target.sin_addr)
+            let result = unsafe withUnsafePointer(to: &target) {
+                unsafe $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                    unsafe Glibc.connect(descriptor, $0, socklen_t(MemoryLayout<sockaddr_in>.size))
+                }
+            }
+            if result == 0 {
+                _ = fcntl(descriptor, F_SETFL, O_NONBLOCK)
+                return true
+            }
+            close()
+            usleep(20_000)
+        }
+        return false
+    }
+
+    mutating func close() {
+        if descriptor >= 0 { Glibc.close(descriptor) }
+        descriptor = -1
+        output = []
+        input = []
+    }
+
+    /// False when the other side has ended.
+    mutating func work() -> Bool {
+        if !output.isEmpty {
+            let count = unsafe output.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress!, $0.count) }
+            if count > 0 { output.removeSubrange(..<count) } else if errno != EAGAIN { return false }
+        }
+        var piece = [UInt8](repeating: 0, count: 1 << 16)
+        let count = unsafe read(descriptor, &piece, piece.count)
+        if count > 0 { input += piece[..<count] }
+        return count > 0 || count < 0 && errno == EAGAIN
+    }
+}

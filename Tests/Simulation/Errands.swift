@@ -1,0 +1,113 @@
+// All other requests of clients and operators: keys that come and go, transactions, leases, compactions, users and their
+// permissions, alarms. Nobody waits for the answers, but what they promise is recorded.
+
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+
+extension World {
+    func runErrand() {
+        schedule(after: Int.random(in: plan.errandEvery / 2...plan.errandEvery * 2, using: &random), .errand)
+        guard !isOverloaded, let target = servingHosts.randomElement(using: &random) else { return }
+        call(target) { [unowned self] host in errand(on: host, host.node!.state) }
+    }
+
+    /// In some plans, members with slow disks forward one entry at a time. If clients asked more of them than they can do, the
+    /// clients would wait for ever, which says nothing about the members.
+    private var isOverloaded: Bool {
+        guard let node = leader?.node else { return false }
+        return node.raft.lastIndex > node.raft.commitIndex + 20
+    }
+
+    private func errand(on host: Host, _ state: StateMachine) {
+        // A full store refuses all writes, so it must not stay full.
+        if let alarm = state.alarms.list().first, !isFaulty || random.chance(1, in: 8) {
+            return ask(host, Request(AlarmRequest(action: .deactivate, memberID: alarm.member, alarm: alarm.type)))
+        }
+        switch Int.random(in: 0..<100, using: &random) {
+        case 0..<28:
+            ask(host, .put(PutRequest(key: someKey(), value: bigEndian(random.next()))), as: random.chance(1, in: 4) ? "app" : "root")
+        case 28..<34: ask(host, .delete(DeleteRangeRequest(key: someKey(), rangeEnd: someKey(), prevKv: true)))
+        case 34..<42: ask(host, transaction())
+        case 42..<48: grant(host)
+        case 48..<62: attach(host)
+        case 62..<82: if let lease = leases.kept(at: now).randomElement(using: &random) { renew(lease, on: host, asked: now) }
+        case 82..<84: revoke(host)
+        case 84..<90: ask(host, Request(CompactionRequest(revision: state.kv.currentRevision - Int64.random(in: 0...30, using: &random))))
+        case 90..<98: if isFaulty { ask(host, rights()) }
+        default: if isFaulty { ask(host, Request(AlarmRequest(action: .activate, memberID: host.id.rawValue, alarm: .nospace))) }
+        }
+    }
+
+    private func ask(_ host: Host, _ request: Request, as user: String = "root", _ done: @escaping (Answer) -> Void = { _ in }) {
+        host.ask(request, id: newID(), as: user, done)
+    }
+
+    private func someKey() -> Bytes { [0x62, UInt8.random(in: 0x30..<0x50, using: &random)] }
+
+    private func transaction() -> Request {
+        let (first, second, third) = (someKey(), someKey(), someKey())
+        func put(_ key: Bytes) -> RequestOp { RequestOp(request: .requestPut(PutRequest(key: key, value: [1], prevKv: true))) }
+        var success = [put(first), RequestOp(request: .requestRange(RangeRequest(key: [0x62], rangeEnd: [0x63], limit: 5)))]
+        if second != first { success.append(put(second)) }
+        if third != first, third != second { success.append(RequestOp(request: .requestDeleteRange(DeleteRangeRequest(key: third)))) }
+        let inner = TxnRequest(
+            compare: [Compare(result: .equal, target: .lease, key: second, targetUnion: .lease(0))], success: [put(second)],
+            failure: [put(third)])
+        return .txn(
+            TxnRequest(
+                compare: [Compare(result: .greater, target: .version, key: first, targetUnion: .version(1))], success: success,
+                failure: [RequestOp(request: .requestTxn(inner))]))
+    }
+
+    // MARK: - Leases
+
+    private func grant(_ host: Host) {
+        guard leases.ids.count < 8 else { return }
+        let lease = LeaseID(Int64(newID()))
+        let (ttl, asked) = (Int64.random(in: 1...2, using: &random), now)
+        ask(host, Request(LeaseGrantRequest(ttl: ttl, id: lease.rawValue))) { [unowned self] answer in
+            guard case .done(let bytes) = answer, let response = try? LeaseGrantResponse(decoding: bytes) else { return }
+            leases.promise(lease, ttl: response.ttl, since: asked, now: now)
+            leases.keep(lease, until: now + Int.random(in: 0...2_000_000, using: &random))
+            renewAnywhere(lease)
+        }
+    }
+
+    private func attach(_ host: Host) {
+        guard let lease = leases.ids.randomElement(using: &random) else { return }
+        ask(host, .put(PutRequest(key: [0x6c, UInt8.random(in: 0x30..<0x40, using: &random)], value: [2], lease: lease.rawValue)))
+    }
+
+    private func revoke(_ host: Host) {
+        guard let lease = leases.ids.randomElement(using: &random) else { return }
+        leases.revoke(lease)
+        ask(host, Request(LeaseRevokeRequest(id: lease.rawValue))) { [unowned self] _ in renewAnywhere(lease) }
+    }
+
+    /// Right after a grant or a revocation, another member may not have applied it yet.
+    private func renewAnywhere(_ lease: LeaseID) {
+        guard let target = servingHosts.randomElement(using: &random) else { return }
+        call(target, after: 1) { [unowned self] host in renew(lease, on: host, asked: now) }
+    }
+
+    // MARK: - Users
+
+    private func rights() -> Request {
+        let keys = Permission(permType: .readwrite, key: [0x62], rangeEnd: [0x63])
+        switch Int.random(in: 0..<10, using: &random) {
+        case 0: return Request(AuthUserAddRequest(name: "root", hashedPassword: "cm9vdA=="))
+        case 1: return Request(AuthUserGrantRoleRequest(user: "root", role: "root"))
+        case 2: return Request(AuthRoleAddRequest(name: "app"))
+        case 3: return Request(AuthRoleGrantPermissionRequest(name: "app", perm: keys))
+        case 4: return Request(AuthUserAddRequest(name: "app", hashedPassword: "YXBw"))
+        case 5: return Request(AuthUserGrantRoleRequest(user: "app", role: "app"))
+        case 6: return Request(AuthRoleRevokePermissionRequest(role: "app", key: keys.key, rangeEnd: keys.rangeEnd))
+        case 7: return Request(AuthUserDeleteRequest(name: "app"))
+        case 8: return Request(AuthEnableRequest())
+        default: return Request(AuthDisableRequest())
+        }
+    }
+}

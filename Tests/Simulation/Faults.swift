@@ -1,0 +1,188 @@
+// Injects faults, and plays an operator who changes the membership meanwhile.
+
+import Primitives
+import Raft
+
+extension World {
+    private func someHost() -> Host { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
+
+    func injectFault() {
+        if plan.stalls, random.chance(1, in: 6) { return stallLink() }
+        if plan.triggers, random.chance(1, in: 3) { return armTrigger() }
+        switch Int.random(in: 0..<(plan.oldCopies ? 16 : 13), using: &random) {
+        case 0..<4 where plan.crashes: crash(someHost())
+        case 4 where plan.crashes:
+            for host in hosts where random.chance(2, in: 3) { crash(host) }
+        case 5..<7 where plan.partitions: partition()
+        case 7: network.heal()
+        case 8 where plan.pauses:
+            // Pausing the leader is more interesting, because only then do the others have to react.
+            let host = random.chance(1, in: 2) ? leader ?? someHost() : someHost()
+            host.pause(using: &random)
+        case 9:
+            let host = someHost()
+            host.isDiskSlow.toggle()
+        case 10 where plan.transfers: transfer()
+        case 11: someHost().drift(using: &random)
+        case 12 where plan.refusals: tellGone(someHost())
+        case 13:
+            let host = someHost()
+            if host.isUp { host.makeCopy() }
+        case 14, 15: prepareToForget()
+        default: break
+        }
+    }
+
+    func crash(_ host: Host, atLeast: Microseconds = 1_000, atMost: Microseconds = 800_000) {
+        guard host.isUp else { return }
+        host.crash()
+        if plan.refusals { tellGone(host) }
+        schedule(after: Int.random(in: atLeast...atMost, using: &random), .start(host.id))
+    }
+
+    // MARK: - Stalls and triggers
+
+    /// Long enough for the other members to elect a leader and commit something.
+    private func stallDuration() -> Microseconds { Int.random(in: 15 * plan.tick...40 * plan.tick, using: &random) }
+
+    private func stallLink() {
+        let (from, to, end) = (someHost().id, someHost().id, now + stallDuration())
+        note("stall \(from) -> \(to) until \(end)")
+        network.stall(from: from, to: to, until: end)
+    }
+
+    /// Faults at random times rarely hit the short window in which a protocol step is half done.
+    private func armTrigger() {
+        trigger = random.chance(1, in: 2) ? .readIndexResponse : Message.Kind.allCases.randomElement(using: &random)
+    }
+
+    /// Called for each message that is sent. If it is the awaited kind, all links of its sender stall, this message included.
+    func fireTrigger(on message: Message) {
+        guard isFaulty, trigger == message.kind else { return }
+        trigger = nil
+        let (sender, end) = (host(message.from), now + stallDuration())
+        note("\(message.kind) triggers a stall of all links of \(sender.id) until \(end)")
+        for other in hosts where other !== sender {
+            network.stall(from: sender.id, to: other.id, until: end + Int.random(in: 0...10_000, using: &random))
+            network.stall(from: other.id, to: sender.id, until: end + Int.random(in: 0...10_000, using: &random))
+        }
+        if random.chance(2, in: 3) { sender.pause(until: end) }
+    }
+
+    // MARK: - Old copies
+
+    /// Creates on purpose the situation for which `Promise` exists, because chance hardly ever does. One member has a copy of its
+    /// disk, others hear nothing for a while, and the entries written then are on the disks of a bare majority.
+    private func prepareToForget() {
+        guard let leader, leader.pausedUntil <= now, let voters = leader.node?.raft.confState.voters, voters.count > 2 else { return }
+        let others = voters.filter { $0 != leader.id }.shuffled(using: &random)
+        let behind = Array(others.suffix((voters.count - 1) / 2))
+        host(others[0]).makeCopy()
+        cut(behind, bothWays: true)
+        schedule(after: Int.random(in: 30_000...300_000, using: &random), .forget(others[0]))
+    }
+
+    /// The member returns to its old copy, the leader fails, and members that were behind are heard again. With its vote, one of
+    /// them could lead.
+    func forget(_ id: MemberID) {
+        guard isFaulty else { return }
+        let leader = leader
+        crash(host(id), atMost: 100_000)
+        if let leader { crash(leader, atLeast: 300_000) }
+        network.heal()
+    }
+
+    /// Only one member at a time may forget, and only if the others can elect a leader without it. Nothing helps a cluster whose
+    /// majority forgets.
+    func mayForget(_ host: Host) -> Bool {
+        let voters = leader?.node?.raft.confState.voters ?? []
+        return isFaulty && voters.count > 2 && !hosts.contains { $0.isForgetful && $0.id != host.id } && random.chance(2, in: 3)
+    }
+
+    // MARK: - Other faults
+
+    /// Most of the other members notice this, each at a different time.
+    private func tellGone(_ gone: Host) {
+        for host in hosts where host.id != gone.id && host.isUp && random.chance(3, in: 4) {
+            schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.life, gone.id))
+        }
+    }
+
+    private func partition() {
+        let aim = random.chance(1, in: 3) ? leader?.id : nil
+        let side = hosts.map(\.id).filter { id in aim.map { $0 == id } ?? random.chance(1, in: 2) }
+        cut(side, bothWays: random.chance(2, in: 3))
+    }
+
+    private func cut(_ side: [MemberID], bothWays: Bool) {
+        let others = hosts.map(\.id).filter { !side.contains($0) }
+        note("cut \(side) \(bothWays ? "<->" : "->") \(others)")
+        network.split(side, from: others, bothWays: bothWays)
+    }
+
+    private func transfer() {
+        guard let leader, leader.pausedUntil <= now else { return }
+        let voters = leader.node!.raft.confState.voters
+        leader.transfer(to: voters[Int.random(in: 0..<voters.count, using: &random)])
+    }
+
+    /// Adds, promotes and removes members. There are at most a handful, and always at least one voter.
+    func operate() {
+        retireRemoved()
+        guard isFaulty, let leader, leader.pausedUntil <= now, !hosts.contains(where: \.isForgetful) else { return }
+        let conf = leader.node!.raft.confState
+        if let learner = conf.learners.first, random.chance(2, in: 3) {
+            let status = leader.node!.raft.peerStatus.first { $0.id == learner }
+            guard let status, status.match * 10 >= leader.node!.raft.lastIndex * 9 else { return }
+            return leader.propose(.addNode, learner)
+        }
+        let members = conf.members
+        if members.count < 6 && random.chance(1, in: 2) {
+            guard hosts.count < 12 else { return }
+            let newcomer = addHost()
+            newcomer.start()
+            // Members are sometimes added directly as voters, which is allowed and harder.
+            return leader.propose(random.chance(1, in: 3) ? .addNode : .addLearnerNode, newcomer.id)
+        }
+        guard members.count > 1 else { return }
+        let leaver = members[Int.random(in: 0..<members.count, using: &random)]
+        // Of two voters the leader hands over before it leaves. Otherwise the other one might not learn that it is alone, and would
+        // ask the one that has left for its vote for ever.
+        guard conf.voters.count > 2 || leaver != leader.id else { return transfer() }
+        // The operator's own check: the remaining members can go on without the one that leaves.
+        let staying = conf.voters.filter { $0 != leaver }
+        let ready = leader.node!.raft.peerStatus.filter { staying.contains($0.id) && $0.isRecentlyActive }
+        guard !staying.isEmpty, ready.count > staying.count / 2 else { return }
+        leader.propose(.removeNode, leaver)
+        if random.chance(1, in: 2), let next = members.first(where: { $0 != leaver }) {
+            leader.propose(.removeNode, next)  // The gate must stop this one.
+        }
+    }
+
+    /// A leader applies a removal before the others know that it is committed. If it is cut off right then, together with the
+    /// smallest present majority, it may go on. The others, who still count as before, may not.
+    func removalIsApplied(by leader: MemberID, _ conf: ConfState) {
+        guard isFaulty, plan.partitions, conf.voters.contains(leader), random.chance(1, in: 2) else { return }
+        let others = conf.voters.filter { $0 != leader }
+        cut([leader] + others.prefix(conf.voters.count / 2), bothWays: true)
+    }
+
+    func expel(_ id: MemberID) {
+        guard host(id).isUp else { return }
+        log(id, "learns that it is removed, and stops")
+        host(id).isStoppedForGood = true
+        host(id).crash()
+    }
+
+    /// A removed member stops only when the remaining ones know about the removal. Before that, they may still need it.
+    private func retireRemoved() {
+        for host in hosts where !host.isStoppedForGood && host.isUp {
+            guard let removedAt = host.removedAt else { continue }
+            let staying = host.node!.raft.confState.voters
+            guard staying.allSatisfy({ self.host($0).applied >= removedAt }) else { continue }
+            log(host.id, "is removed and stops")
+            host.isStoppedForGood = true
+            host.crash()
+        }
+    }
+}

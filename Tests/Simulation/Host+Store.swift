@@ -1,0 +1,194 @@
+// The store of a simulated member, handled as the server does it: batches that follow the log, marks that let the log be shortened,
+// and whole stores for members that are too far behind.
+
+import Formats
+import GRPC
+import MVCC
+import Primitives
+import Raft
+import ReplicaCore
+import StateMachine
+
+extension Host {
+    // MARK: - Coming back
+
+    /// Opens the store, or the one that was received to replace it if a crash came in between.
+    func openState() -> StateMachine {
+        let mark = disk.newestMark
+        let received = disk.received
+        disk.received = nil
+        let state = makeState(disk.store)
+        guard state.appliedIndex < mark.index else { return state }
+        guard let received, received.index >= mark.index else {
+            world.fail("\(id) finds its store at entry \(state.appliedIndex), before the mark at \(mark.index) where its log begins")
+        }
+        disk.store = received.store
+        let restored = makeState(disk.store)
+        do throws(SnapshotDocumentError) {
+            try restored.adopt(snapshotDocument: mark.data ?? [], index: mark.index, term: mark.term)
+        } catch { world.fail("\(error)") }
+        return restored
+    }
+
+    private func makeState(_ store: InMemoryStore) -> StateMachine {
+        var settings = StateMachine.Settings(member: id, cluster: ClusterID(1))
+        settings.lease.minimumTTL = 1
+        settings.lease.electionTimeout = Nanoseconds(10 * world.plan.tick) * 1_000
+        settings.learnersMax = 2
+        // Reads stop in further places when they have had to wait for the disk.
+        let breather = Breather()
+        var looks = 0
+        breather.lookAtDisk = {
+            looks += 1
+            return looks % 3 == 0
+        }
+        do throws(RestoreError) { return try StateMachine(store, settings: settings, hasher: PlainPasswords(), breather: breather) } catch {
+            world.fail("\(id) cannot open its store: \(error)")
+        }
+    }
+
+    // MARK: - Batches
+
+    func submitBatch(force: Bool) {
+        guard let node, node.state.hasBatch else { return }
+        // The store must not contain anything that the log may lose.
+        if world.plan.appliesBeforeStable, node.state.appliedIndex > node.raft.stableIndex { return }
+        let interval = UInt64(world.plan.batchEvery) * 1_000
+        guard force || node.batches.isDue(node.state, now: now, interval: interval, operationsMax: 100) else { return }
+        let index = node.state.appliedIndex
+        if marks.isDue(at: index), !isInstalling {
+            let document = node.state.membership.snapshotDocument
+            let file = SnapFile(data: document, index: index, term: node.state.appliedTerm, confState: [])
+            marks.describe(file)
+            if world.breakage == .marksBeforeStored { _ = marks.take(storedThrough: index).map(write) }
+        }
+        let batch = node.batches.take(from: node.state, now: now)
+        if batch.number % 4 == 0 { world.history.stands(node.state, member: id) }
+        let store = disk.store
+        store.submit(batch)
+        if store.waitingBatches == 1 { scheduleCommit(store) }
+    }
+
+    private func scheduleCommit(_ store: InMemoryStore) {
+        var time = Int.random(in: 100...world.plan.storeSyncMax, using: &world.random)
+        if world.isFaulty && isDiskSlow { time += Int.random(in: 0...300_000, using: &world.random) }
+        world.schedule(after: time, .call(id, life, { $0.commit(store) }))
+    }
+
+    private func commit(_ store: InMemoryStore) {
+        // A store that was replaced has nothing more to report.
+        guard let node, store === disk.store, store.waitingBatches > 0 else { return }
+        store.commit(Int.random(in: 1...store.waitingBatches, using: &world.random))
+        node.state.batchCommitted(store.committedBatch)
+        for waiter in node.batches.committed(store.committedBatch) { waiter() }
+        if let file = marks.take(storedThrough: node.batches.storedIndex) { write(file) }
+        let kept = LogIndex(world.plan.catchUpEntries)
+        if let index = node.batches.forgettable(node.raft, kept: kept, atLeast: min(kept, 20)) { node.raft.compact(to: index) }
+        if store.waitingBatches > 0 { scheduleCommit(store) }
+        scheduleTurn()
+    }
+
+    private func whenStored(_ body: @escaping () -> Void) {
+        submitBatch(force: true)
+        if let node, !node.batches.wait(body) { body() }
+    }
+
+    /// The file must be on the disk before its mark is written to the log.
+    private func write(_ file: SnapFile) {
+        let time = Int.random(in: 0...world.plan.syncMax, using: &world.random)
+        world.schedule(
+            after: time,
+            .call(
+                id, life,
+                { host in
+                    guard host.marks.mark(file, after: host.disk.newestTicket) != nil else { return }
+                    host.disk.write([.mark(file)])
+                    host.scheduleTurn()
+                }))
+    }
+
+    func compactSlice(_ node: MemberCore) {
+        guard node.state.kv.isCompacting, node.batches.count <= 4 else { return }
+        if !node.state.kv.compactionStep(budget: 20) { scheduleTurn() }
+    }
+
+    // MARK: - Stores for others
+
+    func sendStore(_ message: Message) {
+        if world.breakage == .sendsOldStores { return sendImage(message) }
+        whenStored { [unowned self] in sendImage(message) }
+    }
+
+    private func sendImage(_ message: Message) {
+        guard let node else { return }
+        let image = disk.store.crashed()
+        let view = image.view()
+        var membership = Membership()
+        do { try membership.restore(view) } catch { unreachable("\(error)") }
+        let isOld = world.breakage == .sendsOldStores
+        let index = isOld ? node.state.appliedIndex : StateMachine.appliedIndex(in: view)
+        let term = isOld ? node.state.appliedTerm : StateMachine.appliedTerm(in: view)
+        guard index >= message.snapshot!.metadata.index, node.raft.term == message.term else {
+            node.raft.reportSnapshot(to: message.to, succeeded: false)
+            return scheduleTurn()
+        }
+        let conf = ConfState(
+            voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
+        var message = message
+        message.snapshot = Snapshot(
+            metadata: SnapshotMetadata(index: index, term: term, confState: conf), data: membership.snapshotDocument)
+        world.log(id, "sends its store at \(index) to \(message.to)")
+        world.send(message, with: image)
+    }
+
+    /// The complete store has arrived, so raft may accept the snapshot.
+    func receive(_ message: Message, with image: InMemoryStore) {
+        guard let node, let snapshot = message.snapshot, !isInstalling, disk.received == nil else { return }
+        let store = image.crashed()
+        store.holdsCommits = true
+        disk.received = (snapshot.metadata.index, store)
+        receive(message)
+        // The snapshot is of an earlier term, or contains nothing new.
+        if node.raft.installing != snapshot.metadata.index { disk.received = nil }
+    }
+
+    /// From now on this member's history begins at the snapshot, although it has not taken over the store yet.
+    func accept(_ snapshot: Snapshot, _ node: MemberCore) {
+        let metadata = snapshot.metadata
+        guard disk.received?.index == metadata.index else { world.fail("\(id) takes a snapshot that came without its store") }
+        isInstalling = true
+        let hard = node.raft.hardState
+        let file = SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: [])
+        disk.write([.mark(file), .hardState(HardState(term: hard.term, vote: hard.vote, commit: max(hard.commit, metadata.index)))])
+        persisted(through: disk.sync())
+        let mark = LogSnapshot(index: metadata.index, term: metadata.term)
+        if let index = marks.keep(mark) { disk.release(upTo: index) }
+        checkedCommit = max(checkedCommit, metadata.index)
+        let time = Int.random(in: 0...20_000, using: &world.random)
+        world.schedule(after: time, .call(id, life, { $0.install(snapshot) }))
+    }
+
+    private func install(_ snapshot: Snapshot) {
+        guard let node, let received = disk.received else { return }
+        let known = node.state.kv.currentRevision
+        disk.store = world.breakage == .skipsInstall ? disk.copy().store : received.store
+        disk.received = nil
+        do throws(SnapshotDocumentError) { try node.install(makeState(disk.store), snapshot) } catch { world.fail("\(error)") }
+        isInstalling = false
+        applied = node.state.appliedIndex
+        world.log(id, "goes on from a store at \(applied)")
+        world.history.stands(node.state, member: id)
+        if node.state.membership.removed.contains(id) && removedAt == nil { removedAt = applied }
+        submitBatch(force: true)
+        if world.breakage != .forgetsWatchers { hub.storeReplaced(known: known, by: node.state.kv) }
+        for waiter in node.batches.takeWaiters() { waiter() }
+        run(node.reads.takeReady(applied: applied))
+        scheduleTurn()
+    }
+}
+
+/// A stand-in for password hashing, which would be too slow here. Nothing depends on the hashes.
+private struct PlainPasswords: PasswordHasher {
+    func hash(_ password: Bytes) -> Bytes? { password }
+    func matches(_ password: Bytes, hash: Bytes) -> Bool { password == hash }
+}

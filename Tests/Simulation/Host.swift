@@ -1,0 +1,276 @@
+// One simulated machine: the production member without its threads, driven as the server drives it, on a simulated disk.
+//
+//     Host.swift            its life, what comes in
+//     Host+Turn.swift       what the member wants done
+//     Host+Store.swift      batches to the store, marks in the log, stores to and from other members
+
+import Formats
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import ReplicaCore
+import StateMachine
+
+final class Host {
+    let id: MemberID
+    unowned let world: World
+    private(set) var node: MemberCore?
+    /// Counts the starts. Events for an earlier life are ignored.
+    private(set) var life = 0
+    var disk = Disk()
+    var hub = WatchHub(seed: 1)
+    var marks = LogMarks(every: 1, filesKept: 2, lastIndex: 0, indexes: [])
+    var removedAt: LogIndex?
+    var applied: LogIndex = 0
+    var checkedCommit: LogIndex = 0
+    var isInstalling = false
+    private var isTurnScheduled = false
+
+    var tick: Microseconds
+    var pausedUntil: Microseconds = 0
+    /// After a pause, messages from members arrive slightly later than those from clients, because a process may read its sockets
+    /// in any order.
+    var deafUntil: Microseconds = 0
+    var isDiskSlow = false
+    var isStoppedForGood = false
+    /// Monotonic clocks of different machines have nothing in common.
+    private let clockStart: UInt64
+
+    /// What this member has promised, kept outside of the disk. For real members it may be a tick old.
+    private var mark: Promise?
+    /// A copy of the disk from some time ago.
+    private var copy: Disk?
+    private var silentAfter: Term?
+    /// The disk was restored from an old copy, and the member knows it or has yet to start.
+    private(set) var isForgetful = false
+
+    /// The waiting clients, by the ids of their requests.
+    var waiting: [UInt64: (Answer) -> Void] = [:]
+
+    init(id: MemberID, world: World) {
+        self.id = id
+        self.world = world
+        tick = world.plan.tick * Int.random(in: 90...110, using: &world.random) / 100
+        clockStart = UInt64.random(in: 100...1_000_000, using: &world.random) * 1_000_000_000
+    }
+
+    var isUp: Bool { node != nil }
+
+    /// Nanoseconds of its monotonic clock.
+    var now: UInt64 { clockStart + UInt64(world.now) * 1_000 }
+
+    // MARK: - Life
+
+    /// The log of a founding member begins with the list of the founders.
+    func found(_ entries: [Entry]) {
+        disk.write(entries.map { .entry($0) } + [.hardState(HardState(term: 1, commit: LogIndex(entries.count)))])
+        _ = disk.sync()
+    }
+
+    func start() {
+        invariant(!isUp, "started twice")
+        life += 1
+        let state = openState()
+        var restart = RaftNode.Restart(
+            mark: (disk.newestMark.index, disk.newestMark.term), hardState: disk.hardState, entries: disk.entriesBehindMark, state)
+        if restart.lacksCommitted { world.fail("\(id) comes back with a log that ends before what was committed") }
+        restart.promise = mark
+        restart.silentAfter = silentAfter
+        let node = MemberCore(RaftNode(settings: settings(), seed: world.random.next(), restart: restart), state, silentAfter: silentAfter)
+        self.node = node
+        // Stored before anything else, because a member that crashes now must not forget that it forgot.
+        noteSilence(node.raft.silentAfter)
+        applied = state.appliedIndex
+        checkedCommit = node.raft.commitIndex
+        marks = LogMarks(
+            every: LogIndex(world.plan.snapshotEvery), filesKept: 2, lastIndex: disk.newestMark.index, indexes: [disk.newestMark.index])
+        hub = WatchHub(seed: world.random.next())
+        // For every other member, two changes are a large revision.
+        if id.rawValue % 2 == 0 { hub.sliceWeight = 250 }
+        isInstalling = false
+        isTurnScheduled = false
+        pausedUntil = 0
+        deafUntil = 0
+        world.log(
+            id,
+            "starts at term \(node.raft.term), log \(node.raft.firstIndex)...\(node.raft.lastIndex), commit \(node.raft.commitIndex), "
+                + "applied \(applied)")
+        world.history.stands(state, member: id)
+        world.schedule(after: Int.random(in: 1...tick, using: &world.random), .tick(id, life))
+        // The committed entries say who votes.
+        turn()
+    }
+
+    private func settings() -> Raft.Settings {
+        let plan = world.plan
+        var settings = Raft.Settings(id: id)
+        settings.preVote = plan.mixedPreVote ? world.random.chance(1, in: 2) : plan.preVote
+        settings.appendBytesMax = plan.appendBytesMax
+        settings.applyBytesMax = plan.applyBytesMax
+        settings.inflightMessagesMax = plan.inflightMessagesMax
+        settings.appliesBeforeStable = plan.appliesBeforeStable
+        settings.sabotage = world.breakage?.sabotage ?? []
+        // Such a leader stands for etcd in a mixed cluster. It relies on TCP not to duplicate requests.
+        if plan.duplicatePercent == 0, id.rawValue % 2 == 0 { settings.sabotage.insert(.confirmsReadsByToken) }
+        return settings
+    }
+
+    func crash() {
+        guard let node else { return }
+        world.log(id, "crashes")
+        self.node = nil
+        disk.crash(using: &world.random)
+        if let old = copy, world.mayForget(self) {
+            world.log(id, "is put back from an old copy")
+            disk = old
+            silentAfter = nil
+            isForgetful = true
+        }
+        copy = nil
+        if world.breakage == .forgetsVote { disk.forgetVote() }
+        if world.breakage == .losesSyncedEntry { disk.loseLastEntry() }
+        if world.breakage == .losesIndex { disk.loseIndex() }
+        let unanswered = waiting.sorted { $0.key < $1.key }
+        waiting = [:]
+        for (_, done) in unanswered { done(.lost) }
+        for read in node.reads.takeAll() { read.body(EtcdError.stopped) }
+    }
+
+    func noteSilence(_ after: Term?) {
+        guard silentAfter != after else { return }
+        silentAfter = after
+        isForgetful = after != nil
+        world.log(id, after.map { "is silent: it promised something in term \($0) that it lost" } ?? "has everything again")
+    }
+
+    func pause(using random: inout SeededRandom) {
+        pause(until: world.now + Int.random(in: 10_000...600_000, using: &random))
+        if random.chance(1, in: 2) { deafUntil = pausedUntil + Int.random(in: 0...5_000, using: &random) }
+    }
+
+    func pause(until end: Microseconds) {
+        pausedUntil = end
+        world.log(id, "is paused until \(pausedUntil)")
+        // A member is most likely to be out of date when it resumes. `read` checks the result.
+        world.call(id) { $0.read { _ in } }
+    }
+
+    func drift(using random: inout SeededRandom) {
+        tick = world.plan.tick * Int.random(in: 85...115, using: &random) / 100
+    }
+
+    /// Copies everything that is synced.
+    func makeCopy() { copy = disk.copy() }
+
+    func notePromise(_ node: MemberCore) { if let promise = node.raft.promise { mark = promise } }
+
+    // MARK: - Input
+
+    func tickNow() {
+        guard let node else { return }
+        setClock()
+        node.raft.tick()
+        let patience = UInt64(12 * tick) * 1_000
+        node.reads.retry(&node.raft, askedBefore: now - UInt64(5 * tick) * 1_000, now: now, nextID: world.newID)
+        for read in node.reads.takeExpired(before: now - 60 * patience) { read.body(EtcdError.timeout) }
+        node.proposals.expire(before: now - 60 * patience)
+        if world.breakage == .expiresEarly { node.state.clock.now += 300 * .millisecond }
+        for lease in node.takeExpiredLeases(max: 64) {
+            world.log(id, "finds that lease \(lease) has expired")
+            let request = Request(LeaseRevokeRequest(id: lease.rawValue)).entry(id: world.newID(), identity())
+            node.proposals.add(WaitingProposals.Proposal(data: request, started: now, onlyIn: node.raft.term))
+        }
+        world.schedule(after: tick, .tick(id, life))
+        scheduleTurn()
+    }
+
+    func setClock() {
+        node?.state.clock = ApplyClock(now: Nanoseconds(now), unixTime: 1_700_000_000 + Int64(world.now / 1_000_000))
+    }
+
+    func receive(_ message: Message) {
+        guard let node else { return }
+        // The sender's transport is told so, and the member ends.
+        guard !node.state.membership.removed.contains(message.from) else { return world.expel(message.from) }
+        node.raft.step(message)
+        if node.raft.rejections > 0 { world.fail("\(id) rejects a message of \(message.from): \(node.raft.lastRejection)") }
+        scheduleTurn()
+    }
+
+    /// The identity of a caller, as a server writes it into the log.
+    func identity(_ user: String = "root") -> Identity {
+        guard let auth = node?.state.auth, auth.isEnabled else { return .anonymous }
+        return Identity(user: Bytes(user.utf8), authRevision: auth.revision)
+    }
+
+    func ask(_ request: Request, id: UInt64, as user: String = "root", _ done: @escaping (Answer) -> Void) {
+        waiting[id] = done
+        node?.proposals.add(WaitingProposals.Proposal(data: request.entry(id: id, identity(user)), started: now))
+        scheduleTurn()
+    }
+
+    /// Calls `body` when the applied state is recent enough, or with an error.
+    func read(_ body: @escaping (GRPCStatus?) -> Void) {
+        guard let node else { return }
+        let acknowledged = world.acknowledgedIndex
+        let checked = { [unowned self] (failure: GRPCStatus?) in
+            if failure == nil, applied < acknowledged {
+                world.fail("stale read: \(id) reads at entry \(applied), but entry \(acknowledged) was acknowledged before")
+            }
+            body(failure)
+        }
+        if node.readsAtOnce { return checked(nil) }
+        node.reads.add((now, checked))
+        scheduleTurn()
+    }
+
+    /// The operator's requests, as the server writes them.
+    func propose(_ kind: ConfChange.Kind, _ member: MemberID) {
+        guard let node else { return }
+        let known = node.state.membership[member]
+        let newcomer = MemberRecord(id: member, peerURLs: ["http://\(member):2380"], isLearner: kind == .addLearnerNode)
+        let change: Membership.Change =
+            switch kind {
+            case .removeNode: .remove(member)
+            case .addNode where known?.isLearner ?? false: .promote(member)
+            default: .add(newcomer)
+            }
+        let (type, context) = change.entry(isLearner: known?.isLearner ?? false)
+        let entry = RaftPB.ConfChange(
+            id: world.newID(), type: RaftPB.ConfChangeType(rawValue: type), nodeId: member.rawValue, context: context)
+        world.log(id, "proposes: \(change)")
+        node.proposals.add(WaitingProposals.Proposal(kind: .confChange, data: entry.encoded(), started: now))
+        scheduleTurn()
+    }
+
+    func transfer(to member: MemberID) {
+        node?.raft.transferLeader(to: member)
+        scheduleTurn()
+    }
+
+    func report(snapshotTo member: MemberID, succeeded: Bool) {
+        node?.raft.reportSnapshot(to: member, succeeded: succeeded)
+        scheduleTurn()
+    }
+
+    func report(unreachable member: MemberID) {
+        node?.raft.reportUnreachable(member)
+        scheduleTurn()
+    }
+
+    func report(gone member: MemberID) {
+        node?.raft.reportGone(member)
+        scheduleTurn()
+    }
+
+    func scheduleTurn() {
+        guard !isTurnScheduled else { return }
+        isTurnScheduled = true
+        let delay = world.plan.turnDelayMax == 0 ? 0 : Int.random(in: 0...world.plan.turnDelayMax, using: &world.random)
+        world.schedule(after: delay, .turn(id, life))
+    }
+
+    func turnBegins() { isTurnScheduled = false }
+}

@@ -1,0 +1,118 @@
+// The requests of simulated clients: real ones, with the bytes that a server writes into the log.
+
+import MVCC
+import Primitives
+import Protobuf
+import StateMachine
+
+/// A request as it appears in a log entry.
+struct Request {
+    var kind: UInt32
+    var body: Bytes
+
+    private init(_ kind: UInt32, _ message: some WireMessage) {
+        self.kind = kind
+        body = message.encoded()
+    }
+
+    init(_ message: some LoggedMessage) { self.init(type(of: message).requestKind, message) }
+
+    static func put(_ request: PutRequest) -> Request { Request(RequestKind.put, request) }
+    static func delete(_ request: DeleteRangeRequest) -> Request { Request(RequestKind.deleteRange, request) }
+    static func txn(_ request: TxnRequest) -> Request { Request(RequestKind.txn, request) }
+
+    func entry(id: UInt64, _ identity: Identity) -> Bytes {
+        var header = RequestHeader()
+        header.id = id
+        header.username = AnyText(identity.user)
+        header.authRevision = identity.authRevision
+        var data: Bytes = []
+        InternalRaftRequest.append(to: &data, header: header, kindField: kind, body: body.rawSpan)
+        return data
+    }
+}
+
+/// The outcome of a request.
+enum Answer {
+    case done(Bytes)
+    /// The request has certainly changed nothing.
+    case refused
+    /// Nobody knows whether it took effect.
+    case lost
+}
+
+/// An operation on one of a few keys that nothing else touches, so that its history can be checked. Every value is written only
+/// once, and each write returns the previous value.
+struct Command: Equatable {
+    enum Operation: Equatable {
+        case read
+        case write(UInt64)
+        case delete
+        case compareAndSwap(expected: UInt64, new: UInt64)
+    }
+
+    static let keys = 5
+
+    var id: UInt64
+    var key: Int
+    var operation: Operation
+
+    var keyBytes: Bytes { [0x72, 0x30 + UInt8(key)] }
+
+    /// Nil for a read, which is not written into the log.
+    var request: Request? {
+        switch operation {
+        case .read: return nil
+        case .write(let value): return .put(PutRequest(key: keyBytes, value: bigEndian(value), prevKv: true))
+        case .delete: return .delete(DeleteRangeRequest(key: keyBytes, prevKv: true))
+        case .compareAndSwap(let expected, let new):
+            let compare =
+                expected == 0
+                ? Compare(result: .equal, target: .version, key: keyBytes, targetUnion: .version(0))
+                : Compare(result: .equal, target: .value, key: keyBytes, targetUnion: .value(bigEndian(expected)))
+            return .txn(
+                TxnRequest(
+                    compare: [compare],
+                    success: [RequestOp(request: .requestPut(PutRequest(key: keyBytes, value: bigEndian(new))))],
+                    failure: [RequestOp(request: .requestRange(RangeRequest(key: keyBytes)))]))
+        }
+    }
+
+    /// The effect of an operation on a value, without concurrency. 0 means that there is no value.
+    static func perform(_ operation: Operation, on value: UInt64) -> (after: UInt64, result: Outcome) {
+        switch operation {
+        case .read: (value, Outcome(value: value, succeeded: true))
+        case .write(let new): (new, Outcome(value: value, succeeded: true))
+        case .delete: (0, Outcome(value: value, succeeded: value != 0))
+        case .compareAndSwap(let expected, let new):
+            value == expected ? (new, Outcome(value: value, succeeded: true)) : (value, Outcome(value: value, succeeded: false))
+        }
+    }
+
+    /// The outcome in a server's answer, and its revision.
+    func outcome(_ answer: Bytes) throws -> (Outcome, revision: Int64) {
+        func value(_ pair: KeyValue?) -> UInt64 { pair.flatMap { bigEndianNumber($0.value.rawSpan) } ?? 0 }
+        switch operation {
+        case .read:
+            let response = try RangeResponse(decoding: answer)
+            return (Outcome(value: value(response.kvs.first), succeeded: true), response.header?.revision ?? 0)
+        case .write:
+            let response = try PutResponse(decoding: answer)
+            return (Outcome(value: value(response.prevKv), succeeded: true), response.header?.revision ?? 0)
+        case .delete:
+            let response = try DeleteRangeResponse(decoding: answer)
+            return (Outcome(value: value(response.prevKvs.first), succeeded: response.deleted == 1), response.header?.revision ?? 0)
+        case .compareAndSwap(let expected, _):
+            let response = try TxnResponse(decoding: answer)
+            var found = expected
+            if !response.succeeded, case .responseRange(let range)? = response.responses.first?.response { found = value(range.kvs.first) }
+            return (Outcome(value: found, succeeded: response.succeeded), response.header?.revision ?? 0)
+        }
+    }
+}
+
+/// The result of an operation: the value it found, and whether it took effect.
+struct Outcome: Equatable {
+    var value: UInt64
+    var succeeded: Bool
+}

@@ -1,0 +1,300 @@
+// A whole cluster with its network, disks, clocks and clients, in one thread and from one seed.
+//
+//     |---------------- faults ----------------|------- healed -------|
+//      clients work, hosts crash and pause,      all is well again: the cluster must make progress
+//      links are cut, disks are slow, members
+//      come and go
+
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+
+enum Event {
+    case tick(MemberID, Int)
+    case turn(MemberID, Int)
+    case syncDone(MemberID, Int)
+    case snapshotReport(MemberID, Int, MemberID, succeeded: Bool)
+    case goneReport(MemberID, Int, MemberID)
+    case deliver(Message)
+    /// A message whose link was stalled when it was due.
+    case deliverLate(Message)
+    case deliverStore(Message, InMemoryStore)
+    /// Something that happens on a member, unless it was restarted in the meantime.
+    case call(MemberID, Int, (Host) -> Void)
+    case start(MemberID)
+    case client(Int)
+    case clientTimeout(Int, Command)
+    case errand
+    case watcher(Int)
+    case fault
+    case forget(MemberID)
+    case operate
+    case heal
+    case settle
+}
+
+final class World {
+    let seed: UInt64
+    let isVerbose: Bool
+    let breakage: Breakage?
+    var random: SeededRandom
+    let plan: Plan
+    var oracle: Oracle
+    private var queue = EventQueue<Event>()
+    var network: Network
+    private(set) var hosts: [Host] = []
+    var clients: Clients
+    var history = History()
+    var leases = Leases()
+    var watchers = Watcher.all
+    /// The kind of message that sets off the next fault.
+    var trigger: Message.Kind?
+    /// The last entry whose result a client has received. Every later read must see it.
+    var acknowledgedIndex: LogIndex = 0
+    private(set) var isFaulty = true
+    private(set) var events = 0
+    /// Commit index that all members must have applied at the end.
+    private var target: LogIndex = 0
+    private var targetRevision: Int64 = 0
+    private var ids: UInt64 = 0
+
+    init(seed: UInt64, isVerbose: Bool, breakage: Breakage?) {
+        self.seed = seed
+        self.isVerbose = isVerbose
+        self.breakage = breakage
+        random = SeededRandom(seed: seed)
+        plan = Plan(&random)
+        network = Network(random: random.fork())
+        clients = Clients(count: plan.clients, random: random.fork())
+        oracle = Oracle(founding: [])
+    }
+
+    struct Summary {
+        var events = 0
+        var operations = 0
+        var terms = 0
+        var entries = 0
+
+        mutating func add(_ other: Summary) {
+            events += other.events
+            operations += other.operations
+            terms += other.terms
+            entries += other.entries
+        }
+    }
+
+    var now: Microseconds { queue.now }
+
+    func run() -> Summary {
+        note("seed \(seed): \(plan)")
+        found()
+        while let event = queue.next() {
+            if queue.now > plan.faultTime + plan.healedTime { break }
+            events += 1
+            handle(event)
+        }
+        checkEnd()
+        return Summary(
+            events: events, operations: clients.completed, terms: oracle.terms, entries: Int(oracle.commitIndex))
+    }
+
+    private func found() {
+        for _ in 0..<plan.voters { addHost() }
+        let entries = hosts.enumerated().map { position, host in
+            let member = MemberRecord(id: host.id, peerURLs: ["http://\(host.id):2380"])
+            let change = RaftPB.ConfChange(type: .confChangeAddNode, nodeId: host.id.rawValue, context: member.additionContext)
+            return Entry(term: 1, index: LogIndex(position + 1), kind: .confChange, data: change.encoded())
+        }
+        oracle = Oracle(founding: entries)
+        for host in hosts { host.found(entries) }
+        for host in hosts { host.start() }
+        for client in 0..<plan.clients { schedule(after: 1_000 * client, .client(client)) }
+        schedule(after: 10_000, .errand)
+        for watcher in watchers.indices { schedule(after: 1_000 * watcher, .watcher(watcher)) }
+        schedule(after: plan.faultEvery, .fault)
+        if plan.membership { schedule(after: 300_000, .operate) }
+        schedule(after: plan.faultTime, .heal)
+        schedule(after: plan.faultTime + plan.healedTime - 500_000, .settle)
+    }
+
+    @discardableResult
+    func addHost() -> Host {
+        let host = Host(id: MemberID(UInt64(hosts.count + 1)), world: self)
+        hosts.append(host)
+        return host
+    }
+
+    func host(_ id: MemberID) -> Host { hosts[Int(id.rawValue) - 1] }
+
+    // MARK: - Events
+
+    func schedule(after delay: Microseconds, _ event: Event) { queue.schedule(after: delay, event) }
+
+    /// Runs `body` on a member after a delay. Nothing happens if the member crashes before.
+    func call(_ id: MemberID, after delay: Microseconds = 0, _ body: @escaping (Host) -> Void) {
+        schedule(after: delay, .call(id, host(id).life, body))
+    }
+
+    /// Unique in a run.
+    func newID() -> UInt64 {
+        ids += 1
+        return ids
+    }
+
+    private func handle(_ event: Event) {
+        switch event {
+        case .tick(let id, let life): onHost(id, life, event) { $0.tickNow() }
+        case .turn(let id, let life): onHost(id, life, event) { $0.turn() }
+        case .syncDone(let id, let life): onHost(id, life, event) { $0.syncDone() }
+        case .call(let id, let life, let body): onHost(id, life, event, body)
+        case .snapshotReport(let id, let life, let member, let succeeded):
+            onHost(id, life, event) { $0.report(snapshotTo: member, succeeded: succeeded) }
+        case .goneReport(let id, let life, let member): onHost(id, life, event) { $0.report(gone: member) }
+        case .deliver(let message):
+            if let delay = network.stallDelay(of: message, now: now) { return schedule(after: delay, .deliverLate(message)) }
+            deliver(message, event) { $0.receive(message) }
+        case .deliverLate(let message): deliver(message, event) { $0.receive(message) }
+        case .deliverStore(let message, let store): deliver(message, event) { $0.receive(message, with: store) }
+        case .start(let id):
+            if !host(id).isUp && !host(id).isStoppedForGood { host(id).start() }
+        case .client(let client): beginOperation(client)
+        case .clientTimeout(let client, let command): clientTimedOut(client, command)
+        case .errand: runErrand()
+        case .watcher(let number): lookAfterWatcher(number)
+        case .fault:
+            guard isFaulty else { return }
+            injectFault()
+            schedule(after: Int.random(in: plan.faultEvery / 2...plan.faultEvery * 2, using: &random), .fault)
+        case .forget(let id): forget(id)
+        case .operate:
+            operate()
+            schedule(after: Int.random(in: 50_000...400_000, using: &random), .operate)
+        case .heal: heal()
+        case .settle:
+            target = leader?.node?.raft.commitIndex ?? 0
+            targetRevision = history.changes.last?.pair.modRevision ?? 0
+        }
+    }
+
+    /// A paused host receives its messages when it wakes.
+    private func onHost(_ id: MemberID, _ life: Int, _ event: Event, _ act: (Host) -> Void) {
+        let host = host(id)
+        guard host.isUp, host.life == life else { return }
+        let awakeAt = if case .deliver = event { max(host.pausedUntil, host.deafUntil) } else { host.pausedUntil }
+        if awakeAt > queue.now { return schedule(after: awakeAt - queue.now, event) }
+        act(host)
+    }
+
+    private func deliver(_ message: Message, _ event: Event, _ take: (Host) -> Void) {
+        let receiver = host(message.to)
+        onHost(message.to, receiver.life, event) { host in
+            if isVerbose { note("\(message.from) -> \(message.to) \(describe(message))") }
+            take(host)
+        }
+        guard message.kind == .snapshot else { return }
+        schedule(after: 100, .snapshotReport(message.from, host(message.from).life, message.to, succeeded: receiver.isUp))
+    }
+
+    func send(_ message: Message) {
+        fireTrigger(on: message)
+        let delays = network.deliveries(of: message, plan: plan)
+        for delay in delays { schedule(after: delay, .deliver(message)) }
+        guard delays.isEmpty else { return }
+        if network.isCut(from: message.from, to: message.to), random.chance(1, in: 4) {
+            host(message.from).report(unreachable: message.to)
+        }
+    }
+
+    func send(_ message: Message, with store: InMemoryStore) {
+        let delays = network.deliveries(of: message, plan: plan)
+        for delay in delays { schedule(after: delay, .deliverStore(message, store)) }
+        guard delays.isEmpty else { return }
+        schedule(after: 20_000, .snapshotReport(message.from, host(message.from).life, message.to, succeeded: false))
+    }
+
+    func isDurable(_ member: MemberID, _ index: LogIndex, _ term: Term) -> Bool {
+        // The member's acknowledgement was given and counts. That it has lost the entry is why it is silent.
+        host(member).isForgetful || host(member).disk.holds(index: index, term: term)
+    }
+
+    // MARK: - What members do
+
+    /// Whether this is the moment in which a member dies: asked between any two things that it does.
+    func dies(_ host: Host) -> Bool {
+        guard plan.diesInTurns, isFaulty, random.chance(1, in: 10_000) else { return false }
+        crash(host)
+        return true
+    }
+
+    func applied(_ index: LogIndex, _ request: UInt64, _ result: Applied, _ answer: Bytes, _ state: StateMachine, by member: MemberID) {
+        let isFirst = history.applies(index, request, result, answer, state, by: member)
+        if isFirst, case .leaseRevoked(let lease) = result.effect { leases.ends(lease, at: now) }
+        if case .termBegan = result.effect, host(member).node?.leadsForSure ?? false { leases.promotedAt = now }
+    }
+
+    // MARK: - The end
+
+    var leader: Host? {
+        hosts.filter { $0.node?.raft.isLeader ?? false }.max { $0.node!.raft.term < $1.node!.raft.term }
+    }
+
+    private func heal() {
+        note("healed")
+        isFaulty = false
+        network.heal()
+        network.isFaulty = false
+        for host in hosts {
+            host.isDiskSlow = false
+            host.pausedUntil = 0
+            host.deafUntil = 0
+            if !host.isUp && !host.isStoppedForGood { host.start() }
+        }
+        clients.beginFinal()
+    }
+
+    private func checkEnd() {
+        guard let leader else { fail("no progress: no leader at the end") }
+        guard clients.finalCompleted.allSatisfy({ $0 > 0 }) else {
+            fail("no progress: operations of each client after healing: \(clients.finalCompleted)")
+        }
+        guard target > 0 else { fail("no progress: no leader half a second before the end") }
+        for member in leader.node!.raft.confState.members where host(member).applied < target {
+            fail("no progress: \(member) has applied \(host(member).applied) of \(target)")
+        }
+        // A removed member that nobody has told so knows nothing of what comes after.
+        for watcher in watchers where leader.node!.raft.confState.contains(watcher.host) {
+            watcher.checkHeard(through: targetRevision, history)
+        }
+        leases.checkEnd(leader.node!.state, now: now, electionTimeout: 10 * plan.tick)
+        let operations = clients.history { self.history.hasChanged($0) }
+        if let pair = Linearizability.checkRevisions(operations) {
+            fail("revisions go backwards:\n" + pair.map { "  \($0)" }.joined(separator: "\n"))
+        }
+        if let blocked = Linearizability.check(operations) {
+            fail("the history is not linearizable around\n" + blocked.map { "  \($0)" }.joined(separator: "\n"))
+        }
+    }
+
+    func fail(_ what: String) -> Never { Report.fail("at \(now) us: \(what)") }
+
+    // MARK: - Telling
+
+    func log(_ id: MemberID, _ what: @autoclosure () -> String) {
+        if isVerbose { note("\(id) \(what())") }
+    }
+
+    func note(_ what: @autoclosure () -> String) {
+        if isVerbose { print("[\(queue.now)] \(what())") }
+    }
+
+    private func describe(_ message: Message) -> String {
+        var text = "\(message.kind) term=\(message.term) index=\(message.index) logTerm=\(message.logTerm)"
+        if !message.entries.isEmpty { text += " entries=\(message.entries.map { "\($0.index)@\($0.term)" })" }
+        if message.commit > 0 { text += " commit=\(message.commit)" }
+        if message.reject { text += " reject hint=\(message.rejectHint)" }
+        if let snapshot = message.snapshot { text += " snapshot=\(snapshot.metadata.index)@\(snapshot.metadata.term)" }
+        return text
+    }
+}

@@ -1,0 +1,38 @@
+// Parses inventories in tests as the program does.
+
+import Inventory
+import Operations
+
+/// The lines that a person would see.
+package func complaints(_ yaml: String) -> [String] {
+    do { return try InventoryFile.parse(Array(yaml.utf8), "c.yaml").warnings.map { $0.line(file: "c.yaml") } } catch {
+        return error.lines
+    }
+}
+
+package func inventory(_ yaml: String) throws -> Inventory { try InventoryFile.parse(Array(yaml.utf8), "c.yaml").inventory }
+
+package let threeHosts = """
+    metadata: {name: main}
+    spec:
+      hosts:
+        kv1: 10.0.0.11
+        kv2: 10.0.0.12
+        kv3: 10.0.0.13
+
+    """
+
+/// The same with more below `spec`.
+package func threeHosts(_ more: String) -> String { threeHosts + "  " + more + "\n" }
+
+/// Three members on this machine.
+package let threeMembers = """
+    metadata: {name: t}
+    spec:
+      supervisor: processes
+      hosts:
+        m1: {address: 127.0.0.1, client: 1001, peer: 1002, metrics: 1003}
+        m2: {address: 127.0.0.1, client: 2001, peer: 2002, metrics: 2003}
+        m3: {address: 127.0.0.1, client: 3001, peer: 3002, metrics: 3003}
+
+    """

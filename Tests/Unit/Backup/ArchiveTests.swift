@@ -1,0 +1,293 @@
+// A snapshot goes to a target and comes back, at every revision on the way.
+
+import Backup
+import BackupModel
+import BackupTargets
+import Crypto
+import Formats
+import Glibc
+import MVCC
+import Primitives
+import Protobuf
+import TestSupport
+import Testing
+
+private final class Folder {
+    let path = temporaryFolder("backup")
+    deinit { _ = try? ChildFolder.remove(path) }
+    func callAsFunction(_ name: String) -> String { path + "/" + name }
+}
+
+private enum ChildFolder {
+    static func remove(_ path: String) throws {
+        guard let folder = opendir(path) else { return _ = unlink(path) }
+        while let entry = readdir(folder) {
+            let name = withUnsafePointer(to: &entry.pointee.d_name) {
+                $0.withMemoryRebound(to: CChar.self, capacity: 256) { String(cString: $0) }
+            }
+            if name != "." && name != ".." { try remove(path + "/" + name) }
+        }
+        closedir(folder)
+        rmdir(path)
+    }
+}
+
+/// A history of keys, in the forms in which a watch reports it and a member stores it.
+private struct Story {
+    var changes: [ChangeRecord] = []
+
+    /// `put` and `delete` by turns, two keys in some revisions.
+    init(_ revisions: ClosedRange<Int64>) {
+        for revision in revisions {
+            if revision % 5 == 0 {
+                changes.append(
+                    ChangeRecord(.delete, revision: revision, pair: KeyValue(key: Self.key(revision - 1), modRevision: revision).encoded()))
+                continue
+            }
+            for part in 0..<(revision % 3 == 0 ? Int64(2) : 1) {
+                let pair = KeyValue(
+                    key: Self.key(revision) + (part == 0 ? [] : [0x62]), createRevision: revision, modRevision: revision, version: 1,
+                    value: [UInt8](repeating: UInt8(revision & 255), count: Int(revision) * 37 % 3000),
+                    lease: revision % 7 == 0 ? revision : 0)
+                changes.append(ChangeRecord(.put, revision: revision, pair: pair.encoded()))
+            }
+        }
+    }
+
+    static func key(_ revision: Int64) -> [UInt8] { Array("/registry/\(revision)".utf8) }
+
+    /// The records of the key bucket up to a revision.
+    func stored(_ end: Int64) -> [[UInt8]: [UInt8]] {
+        var found: [[UInt8]: [UInt8]] = [:]
+        var (revision, sub): (Int64, Int64) = (0, 0)
+        for change in changes where change.revision <= end {
+            sub = change.revision == revision ? sub + 1 : 0
+            revision = change.revision
+            let key = RevisionKey.encode(Revision(main: revision, sub: sub), isTombstone: change.kind == .delete)
+            let pair = try! KeyValue(decoding: change.pair)
+            found[key] = change.kind == .delete ? KeyValue(key: pair.key).encoded() : change.pair
+        }
+        return found
+    }
+
+    func snapshot(_ end: Int64, _ path: String) throws {
+        let keys = stored(end).sorted { $0.key.rawSpan.compare($1.key.rawSpan) < 0 }
+        let buckets: [(String, [(key: [UInt8], value: [UInt8])])] = [
+            ("alarm", [(AlarmMember(memberID: 9, alarm: .nospace).encoded(), [])]), ("cluster", []),
+            ("key", keys.map { ($0.key, $0.value) }),
+            ("lease", [([0, 0, 0, 0, 0, 0, 0, 7], LeasePB.Lease(id: 7, ttl: 99).encoded())]),
+            ("meta", [(Array("consistent_index".utf8), [0, 0, 0, 0, 0, 0, 0, 9])]),
+        ]
+        var plan = BoltPlan()
+        for (name, pairs) in buckets {
+            plan.open(name)
+            for pair in pairs { plan.add(keyBytes: pair.key.count, valueBytes: pair.value.count) }
+        }
+        var writer = BoltImageWriter(plan.finish())
+        for (name, pairs) in buckets {
+            writer.open(name)
+            for pair in pairs { writer.add(pair.key.rawSpan, pair.value.rawSpan) }
+        }
+        writer.finish()
+        let file = try DigestedFile(path)
+        try file.append(writer.output + SHA256.of(writer.output))
+        _ = try file.finish()
+    }
+}
+
+private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]] {
+    let image = try DatabaseFile(path).image()
+    var found: [[UInt8]: [UInt8]] = [:]
+    guard let bucket = try image.bucket(name) else { return found }
+    try image.forEach(bucket) { key, value in found[[UInt8](key)] = [UInt8](value) }
+    return found
+}
+
+@Suite struct ArchiveTests {
+    private let history = BackupHistory(cluster: "main", id: 7)
+    private let story = Story(2...120)
+    private let owner = AgeIdentity.generate()
+    private let start = Moment.parse("2026-12-18T14:00:00Z")!
+
+    /// A backup at revision 40 and changes up to 120, in a folder.
+    private func filled(_ folder: Folder, sealed: Bool = true) throws -> FolderTarget {
+        mkdir(folder("target"), 0o700)
+        let target = FolderTarget(folder("target"))
+        try story.snapshot(40, folder("taken.db"))
+        let file = try DatabaseFile(folder("taken.db"))
+        let facts = try FileDigest.of(folder("taken.db"))
+        let staged = StagedSnapshot(
+            path: folder("taken.db"), file: .init(bytes: Int64(facts.size), sha256: facts.sha256), facts: try file.facts(), taken: start)
+        let backup = FullBackup(to: sealed ? [owner.recipient] : [], rateBytesMax: 1 << 30)
+        var manifest = try backup.take(
+            staged, in: history, into: target, host: "kv1", operatorFiles: [BundledFile("inventory.yaml", [65])]
+        ) { _ in }
+        try backup.readBack(manifest, from: target)
+        manifest.state = .verified(start)
+        try FullBackup.write(manifest, target)
+        // They overlap, as after a change of hosts.
+        for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
+            var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+            for revision in revisions {
+                writer.add(story.changes.filter { $0.revision == revision }, told: Moment(seconds: start.seconds + revision))
+            }
+            writer.add(LeaseRecord(id: 49, grantedSeconds: 300))
+            let name = ChangesName(history, revisions, complete: Moment(seconds: start.seconds + revisions.upperBound), isSealed: sealed)
+            let packed = try PackedWriter(target, "\(name)", to: sealed ? [owner.recipient] : [])
+            try packed.append(writer.finish())
+            _ = try packed.finish()
+        }
+        return target
+    }
+
+    @Test func `every revision between two backups comes back`() throws {
+        let folder = Folder()
+        let archive = BackupArchive(try filled(folder))
+        let contents = try archive.contents(of: "main")
+        #expect(contents.manifests.count == 1 && contents.segments.count == 3 && contents.incomplete.isEmpty)
+        for revision: Int64 in [40, 41, 70, 99, 120] {
+            let restored = try archive.restore(try contents.chain(.revision(revision)), with: [owner], to: folder("restored.db"))
+            #expect(restored.revision == revision)
+            #expect(try bucket("key", restored.path) == story.stored(revision), "revision \(revision)")
+            let facts = try DatabaseFile(restored.path).facts()
+            #expect(facts.revision == revision && facts.alarms == ["NOSPACE"])
+        }
+        let newest = try archive.restore(try contents.chain(.newest), with: [owner], to: folder("restored.db"))
+        #expect(newest.revision == 120)
+        let leases = try bucket("lease", newest.path).values.map { try LeasePB.Lease(decoding: $0) }
+        // Known from the backup, from the changes, and by nobody.
+        #expect(
+            leases.first { $0.id == 7 }?.ttl == 99 && leases.first { $0.id == 49 }?.ttl == 300 && leases.first { $0.id == 77 }?.ttl == 60)
+        #expect(try archive.operatorFiles(of: contents.manifests[0], with: [owner]) == [BundledFile("inventory.yaml", [65])])
+    }
+
+    @Test func `a moment is the last change that had been told`() throws {
+        let folder = Folder()
+        let archive = BackupArchive(try filled(folder, sealed: false))
+        let moment = Moment(nanoseconds: start.nanoseconds + 77_500_000_000)
+        let restored = try archive.restore(try archive.contents().chain(.moment(moment)), with: [], to: folder("restored.db"))
+        #expect(restored.revision == 77 && restored.moment == Moment(seconds: start.seconds + 77))
+        #expect(try bucket("key", restored.path) == story.stored(77))
+    }
+
+    @Test func `a target that lies is noticed`() throws {
+        let folder = Folder()
+        let target = try filled(folder)
+        let archive = BackupArchive(target)
+        let chain = try archive.contents().chain(.revision(40))
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: folder("x.db")) }
+        #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: folder("x.db")) }
+        let path = folder("target") + "/" + chain.base.snapshotName
+        let bytes = try KeyFile.read(path).bytes
+        for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {
+            try KeyFile.write(damaged, to: path, mode: 0o600)
+            #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: folder("x.db")) }
+            #expect(!KeyFile.exists(folder("x.db")))
+        }
+    }
+
+    /// Takes everything, and gives back less.
+    private final class Forgetful: BackupTarget {
+        let target: FolderTarget
+        let title = "forgetful"
+        /// Bytes of each object that are still there.
+        var kept = Int.max
+        init(_ target: FolderTarget) { self.target = target }
+        func list(_ prefix: String) throws(TargetError) -> [StoredObject] { try target.list(prefix) }
+        func read(_ name: String, at offset: Int64, count: Int) throws(TargetError) -> [UInt8] {
+            try target.read(name, at: offset, count: min(count, max(0, kept - Int(offset))))
+        }
+        func write(_ name: String) throws(TargetError) -> any TargetUpload { try target.write(name) }
+        func remove(_ name: String) throws(TargetError) { try target.remove(name) }
+        func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {}
+    }
+
+    @Test func `a target that keeps less than it was given is found out at once`() throws {
+        let folder = Folder()
+        mkdir(folder("target"), 0o700)
+        let target = Forgetful(FolderTarget(folder("target")))
+        try story.snapshot(40, folder("taken.db"))
+        let file = try FileDigest.of(folder("taken.db"))
+        let staged = StagedSnapshot(
+            path: folder("taken.db"), file: .init(bytes: Int64(file.size), sha256: file.sha256),
+            facts: try DatabaseFile(folder("taken.db")).facts(), taken: start)
+        let backup = FullBackup(to: [owner.recipient], rateBytesMax: 1 << 30)
+        let manifest = try backup.take(staged, in: history, into: target, host: "kv1", operatorFiles: []) { _ in }
+        try backup.readBack(manifest, from: target)
+        target.kept = Int(manifest.stored.bytes) - 1
+        #expect(throws: ArchiveError.self) { try backup.readBack(manifest, from: target) }
+    }
+
+    @Test func `segments that are not whole are refused`() throws {
+        var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+        for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, told: start) }
+        let bytes = writer.finish()
+        let name = ChangesName(history, 5...9, complete: start, isSealed: true)
+        func read(_ bytes: [UInt8], _ name: ChangesName) throws -> Int {
+            var reader = SegmentReader(name)
+            var count = 0
+            // Byte by byte: a record may be cut anywhere.
+            for byte in bytes {
+                reader.feed([byte].rawSpan)
+                while try reader.next() != nil { count += 1 }
+            }
+            try reader.finish()
+            return count
+        }
+        #expect(try read(bytes, name) == story.changes.filter { (5...9).contains($0.revision) }.count)
+        #expect(throws: SegmentDamage.self) { try read(Array(bytes.dropLast()), name) }
+        #expect(throws: SegmentDamage.self) { try read(bytes, ChangesName(history, 5...10, complete: start, isSealed: true)) }
+        #expect(throws: SegmentDamage.self) {
+            try read(bytes, ChangesName(BackupHistory(cluster: "other", id: 7), 5...9, complete: start, isSealed: true))
+        }
+    }
+
+    @Test func `what a member tells becomes the same file as what a watch tells`() throws {
+        let changes = story.changes.filter { (5...60).contains($0.revision) }
+        // Somebody looked when the cluster was at 20, at 30 and at 44.
+        func moment(_ revision: Int64) -> (moment: Moment, through: Int64) {
+            let end = ([20, 30, 44] as [Int64]).first { revision <= $0 } ?? .max
+            return (Moment(seconds: start.seconds + min(end, 99)), end)
+        }
+        var watched = SegmentWriter(history, host: "kv1", programVersion: "1")
+        for revision in 5...60 as ClosedRange<Int64> {
+            watched.add(changes.filter { $0.revision == revision }, told: moment(revision).moment)
+        }
+        var (told, leases) = (SegmentWriter(history, host: "kv1", programVersion: "1"), Set<Int64>())
+        for part in [5...17, 18...18, 19...60] as [ClosedRange<Int64>] {
+            var records: [UInt8] = []
+            for change in changes where part.contains(change.revision) {
+                records.append(change.kind == .put ? 0x50 : 0x44)
+                records.appendVarint(UInt64(change.pair.count))
+                records += change.pair
+            }
+            try told.add(records: records, leases: &leases, told: moment)
+        }
+        #expect(told.finish() == watched.finish())
+        #expect(leases == [7, 14, 21, 28, 42, 49, 56])
+        let damaged: [[UInt8]] = [[0x50], [0x50, 5, 0x0a], [0x51, 0], [0x50, 2, 0x18, 9], [0x50, 0xff, 0xff, 0xff, 0xff, 0xff]]
+        for damaged in damaged {
+            var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
+            #expect(throws: SegmentDamage.self) { try writer.add(records: damaged, leases: &leases, told: moment) }
+        }
+    }
+
+    @Test func `an unmounted share is not written to`() {
+        let target = FolderTarget("/nonexistent/share", name: "near")
+        #expect(throws: TargetError.self) { try target.writeAll("a/b", [1]) }
+        #expect(!KeyFile.exists("/nonexistent"))
+    }
+
+    @Test func `pruning removes whole backups and what was never finished`() throws {
+        let folder = Folder()
+        let target = try filled(folder)
+        try target.writeAll(BackupName(history, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isSealed: true), [1])
+        let retention = Retention(hourly: 1, daily: 1, monthly: 1, anyMomentSeconds: 60)
+        let now = Moment(seconds: start.seconds + 500)
+        #expect(try Pruning.run(target, history, retention, now: now, reallyRemoves: false).backups == [])
+        #expect(try BackupArchive(target).contents().incomplete.count == 1)
+        _ = try Pruning.run(target, history, retention, now: now)
+        let left = try BackupArchive(target).contents()
+        #expect(left.incomplete.isEmpty && left.manifests.count == 1 && left.segments.count == 3)
+    }
+}

@@ -1,0 +1,266 @@
+// The rules of backups: when they are due, how they are named, which are kept, and how to restore a given moment.
+
+import BackupModel
+import Primitives
+import Testing
+
+private func at(_ text: String) -> Moment { Moment.parse(text)! }
+
+@Suite struct ScheduleTests {
+    struct Case: Sendable, CustomStringConvertible {
+        var schedule: String
+        var after: String
+        var next: String
+        init(_ schedule: String, _ after: String, _ next: String) { (self.schedule, self.after, self.next) = (schedule, after, next) }
+        var description: String { "\(schedule) after \(after)" }
+    }
+
+    /// As `systemd-analyze calendar --base-time` has it.
+    static let cases = [
+        Case("hourly", "2026-12-18T14:03:20Z", "2026-12-18T15:00:00Z"),
+        Case("*-*-* *:00/30", "2026-12-18T14:03:20Z", "2026-12-18T14:30:00Z"),
+        Case("*-*-* *:00/30", "2026-12-18T14:30:00Z", "2026-12-18T15:00:00Z"),
+        Case("02:15", "2026-12-31T02:15:00Z", "2027-01-01T02:15:00Z"),
+        Case("Mon..Fri 01:30 UTC", "2026-12-18T14:03:20Z", "2026-12-21T01:30:00Z"),
+        Case("Sat..Mon *-*-* 00:00", "2026-12-20T00:00:00Z", "2026-12-21T00:00:00Z"),
+        Case("*-02-29 12:00", "2026-12-18T00:00:00Z", "2028-02-29T12:00:00Z"),
+        Case("monthly", "2026-12-18T00:00:00Z", "2027-01-01T00:00:00Z"),
+        Case("8..18/4:05", "2026-12-18T12:05:00Z", "2026-12-18T16:05:00Z"),
+        Case("2027-*-1,15 6:00:30", "2026-12-18T00:00:00Z", "2027-01-01T06:00:30Z"),
+    ]
+
+    @Test(arguments: cases) func `the next time is systemd's`(_ example: Case) throws {
+        let schedule = try Schedule(example.schedule)
+        let next = try #require(schedule.next(after: at(example.after).seconds))
+        #expect("\(Moment(seconds: next))" == example.next)
+        #expect(schedule.last(until: next) == next)
+        #expect(schedule.last(until: next - 1) ?? 0 <= at(example.after).seconds)
+    }
+
+    @Test(
+        arguments: [
+            ("", "nothing is not part of a schedule; for example: hourly, or *-*-* *:00/30"),
+            ("now and then", "\"now\" is not a day of the week; write Mon, Tue, Wed, Thu, Fri, Sat or Sun"),
+            ("25:00", "\"25\" is not a valid hour; allowed: 0 to 23, *, a..b, a/step"),
+            ("02:00 Europe/Berlin", "Europe/Berlin is a time zone; schedules are in UTC, so that all hosts agree"),
+            ("*-02-30 01:00", "that day never comes"),
+            ("*:*:0/10", "it comes more than once a minute; changes between backups are kept as they happen"),
+            ("*-*~1", "days counted from the end of a month (~) are not known here"),
+        ]) func `what is no schedule is told why`(_ text: String, _ why: String)
+    {
+        #expect(throws: Schedule.Refusal.self) { try Schedule(text) }
+        do { _ = try Schedule(text) } catch { #expect("\(error)" == why) }
+    }
+}
+
+@Suite struct MomentTests {
+    @Test(
+        arguments: [
+            ("2026-12-18T14:03:20Z", "2026-12-18T14:03:20Z"), ("2026-12-18 15:03:20.250+01:00", "2026-12-18T14:03:20.25Z"),
+            ("2000-02-29T00:00:00-00:30", "2000-02-29T00:30:00Z"),
+        ]) func `times are read as people write them`(_ text: String, _ shown: String) throws
+    {
+        let moment = try #require(Moment.parse(text))
+        #expect("\(moment)" == shown)
+        #expect(Moment.parse(compact: moment.compact)?.seconds == moment.seconds)
+    }
+
+    @Test(arguments: ["2026-12-18", "2026-12-18T14:03:20", "2026-02-29T00:00:00Z", "2026-12-18T24:00:00Z", "yesterday"])
+    func `a time without a zone, or that there is not, is none`(_ text: String) { #expect(Moment.parse(text) == nil) }
+}
+
+private let history = BackupHistory(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
+
+private func manifest(_ revision: Int64, _ taken: String, _ state: BackupManifest.State? = nil) -> BackupManifest {
+    let stored = BackupManifest.Stored(bytes: 10, sha256: String(repeating: "ab", count: 32))
+    var manifest = BackupManifest(
+        BackupName(history, revision: revision, taken: at(taken)), SnapshotFacts(revision: revision, compactRevision: 1), stored: stored,
+        snapshot: stored, recipients: ["age1x"], host: "kv1")
+    manifest.state = state ?? .verified(at(taken))
+    return manifest
+}
+
+private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> ChangesName {
+    ChangesName(history, revisions, complete: at(written), isSealed: true)
+}
+
+@Suite struct NamesTests {
+    @Test func `names say what they are, and sort by revision`() {
+        let backup = BackupName(history, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
+        #expect(backup.manifest == "main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json")
+        #expect(StoredName(backup.manifest) == .manifest(backup))
+        #expect(StoredName(backup.snapshot(isSealed: true)) == .snapshot(backup, isSealed: true))
+        #expect(StoredName(backup.operatorBundle(isSealed: false)) == .operatorBundle(backup, isSealed: false))
+        let changes = segment(918_205...918_777, "2026-12-18T14:00:05Z")
+        #expect(StoredName("\(changes)") == .changes(changes))
+        #expect(StoredName(history.changesKnown) == .changesKnown(history))
+        #expect(backup.manifest < BackupName(history, revision: 1_000_000, taken: at("2026-12-18T13:00:00Z")).manifest)
+    }
+
+    @Test(
+        arguments: [
+            "main/4f1c9a0b7d2e6c35/full/918204-20261218T140000Z.json", "main/x/full/0000000000000918204-20261218T140000Z.json", "notes.txt",
+            "main/4f1c9a0b7d2e6c35/changes/0000000000000000009-0000000000000000008-20261218T140000Z.zst", "a/b/c/d/e",
+        ]) func `what is not ours is left alone`(_ name: String)
+    { #expect(StoredName(name) == nil) }
+
+    @Test func `a manifest comes back as it was written`() throws {
+        var written = manifest(918_204, "2026-12-18T14:00:00Z", .suspect("it differs"))
+        written.facts.hashKV = 0x5d0a_77c1
+        (written.facts.keys, written.facts.records, written.facts.usesAuth) = (7, 9, true)
+        written.operatorBundle = written.stored
+        written.witnesses = ["https://kv1:2379"]
+        #expect(try BackupManifest(Array(written.text.utf8), of: written.name) == written)
+        let other = BackupName(history, revision: 918_205, taken: written.name.taken)
+        #expect(throws: BackupManifest.Unreadable.self) { try BackupManifest(Array(written.text.utf8), of: other) }
+    }
+
+    @Test func `a bundle is what tar reads`() throws {
+        let files = [BundledFile("inventory.yaml", Array("metadata: {name: main}\n".utf8)), BundledFile("ca/peer.key", mode: 0o400, [])]
+        let archive = BundledFile.write(files, at: at("2026-12-18T14:00:00Z"))
+        #expect(BundledFile.read(archive) == files)
+        var damaged = archive
+        damaged[3] ^= 1
+        #expect(BundledFile.read(damaged) == nil)
+        #expect(BundledFile.read(BundledFile.write([BundledFile("../x", [])], at: at("2026-12-18T14:00:00Z"))) == nil)
+    }
+}
+
+@Suite struct RetentionTests {
+    private let retention = Retention(hourly: 2, daily: 2, monthly: 1, anyMomentSeconds: 3600)
+    private let now = at("2026-12-18T14:30:00Z")
+
+    private func removed(_ manifests: [BackupManifest], _ segments: [ChangesName] = []) -> [Int64] {
+        retention.removable(manifests, segments, now: now).backups.map(\.revision)
+    }
+
+    @Test func `the newest of each hour, day and month stays`() {
+        let all = [
+            manifest(1, "2026-11-01T00:00:00Z"), manifest(2, "2026-12-16T10:00:00Z"), manifest(3, "2026-12-17T10:00:00Z"),
+            manifest(4, "2026-12-17T11:00:00Z"), manifest(5, "2026-12-18T12:00:00Z"), manifest(6, "2026-12-18T13:00:00Z"),
+            manifest(7, "2026-12-18T13:30:00Z"), manifest(8, "2026-12-18T14:00:00Z"),
+        ]
+        // 7 and 8 are of the last two hours, 8 and 4 of the last two days; 7 is where the last hour begins.
+        #expect(removed(all) == [1, 2, 3, 5, 6])
+    }
+
+    @Test func `the newest verified backup stays whatever its age, and nothing goes before there is one`() {
+        let none = [manifest(1, "2026-12-01T00:00:00Z", .taken), manifest(2, "2026-12-18T14:00:00Z", .taken)]
+        #expect(removed(none) == [])
+        let old = [manifest(1, "2025-01-01T00:00:00Z")] + (2...9).map { manifest($0, "2026-12-18T0\($0):00:00Z", .taken) }
+        #expect(removed(old).contains(1) == false)
+    }
+
+    @Test func `after a suspect one nothing goes`() {
+        let all = [
+            manifest(1, "2026-12-16T10:00:00Z"), manifest(2, "2026-12-16T11:00:00Z"), manifest(3, "2026-12-18T14:00:00Z", .suspect("x")),
+        ]
+        let verdict = retention.removable(all, [], now: now)
+        #expect(verdict.backups.isEmpty && verdict.refusal?.contains("suspect") == true)
+    }
+
+    @Test func `changes stay as long as a moment needs them`() {
+        let all = [manifest(10, "2026-12-18T12:00:00Z"), manifest(20, "2026-12-18T13:00:00Z"), manifest(30, "2026-12-18T14:00:00Z")]
+        let segments = [segment(11...20, "2026-12-18T12:30:00Z"), segment(21...25, "2026-12-18T13:10:00Z")]
+        // An hour back is 13:30: the backup of 13:00 and what follows it lead there.
+        #expect(retention.removable(all, segments, now: now).segments == [segments[0]])
+    }
+}
+
+@Suite struct HealthTests {
+    @Test func `one missed is a warning, two are a risk`() throws {
+        let schedule = try Schedule("hourly")
+        func level(_ verified: String?, _ now: String) -> BackupHealth.Level {
+            BackupHealth(schedule, verified: verified.map(at), since: at("2026-12-18T00:00:00Z"), now: at(now)).level
+        }
+        #expect(level("2026-12-18T12:00:03Z", "2026-12-18T13:29:00Z") == .good)
+        #expect(level("2026-12-18T12:00:03Z", "2026-12-18T13:31:00Z") == .missedOne)
+        #expect(level("2026-12-18T12:00:03Z", "2026-12-18T14:31:00Z") == .missedTwo)
+        #expect(level(nil, "2026-12-18T00:59:00Z") == .good)
+        #expect(level(nil, "2026-12-18T02:31:00Z") == .missedTwo)
+        // Taken on a host whose clock was a year ahead.
+        #expect(level("2027-12-18T12:00:03Z", "2026-12-18T02:31:00Z") == .missedTwo)
+    }
+}
+
+@Suite struct ChainTests {
+    private let backups = [manifest(10, "2026-12-18T12:00:00Z"), manifest(20, "2026-12-18T13:00:00Z", .taken)]
+    private let segments = [
+        segment(9...14, "2026-12-18T12:00:05Z"), segment(13...17, "2026-12-18T12:10:00Z"), segment(18...25, "2026-12-18T13:30:00Z"),
+        segment(30...31, "2026-12-18T14:00:00Z"),
+    ]
+
+    private func chain(_ wish: RestoreChain.Wish, known: ChangesKnown? = nil) throws -> RestoreChain {
+        try RestoreChain(wish, manifests: backups, segments: segments, known: known)
+    }
+
+    @Test func `changes are followed from the newest verified backup to the first hole`() throws {
+        let newest = try chain(.newest)
+        #expect(newest.base.facts.revision == 10 && newest.revision == 25 && newest.unreachedFrom == 30)
+        #expect(newest.segments == Array(segments[0...2]))
+        #expect(try chain(.revision(14)).segments == [segments[0], segments[1]])
+        #expect(try chain(.backup(backups[1].name)).segments == [])
+    }
+
+    @Test func `a moment needs a later word`() throws {
+        #expect(try chain(.moment(at("2026-12-18T13:29:59Z"))).segments.count == 3)
+        #expect(throws: RestoreChain.Refusal.missing(after: 25, .moment(at("2026-12-18T13:45:00Z")))) {
+            try chain(.moment(at("2026-12-18T13:45:00Z")))
+        }
+        #expect(
+            try chain(.moment(at("2026-12-18T13:45:00Z")), known: .init(revision: 25, moment: at("2026-12-18T13:50:00Z"))).revision == nil)
+    }
+
+    @Test func `what cannot be reached is told with what can`() {
+        #expect(throws: RestoreChain.Refusal.missing(after: 25, .revision(31))) { try chain(.revision(31)) }
+        #expect(throws: RestoreChain.Refusal.tooOld(oldest: backups[0].name)) { try chain(.revision(9)) }
+        #expect(throws: RestoreChain.Refusal.noBackup) { try RestoreChain(.newest, manifests: [backups[1]], segments: []) }
+    }
+}
+
+@Suite struct RevisionClockTests {
+    @Test func `what is told late was there when somebody saw that it was`() {
+        var clock = RevisionClock()
+        let now = Moment(seconds: 9000)
+        #expect(clock.moment(of: 5, now: now) == now)
+        for (revision, second) in [(70, 1), (70, 2), (75, 3), (74, 4)] as [(Int64, Int64)] {
+            clock.note(revision, at: Moment(seconds: second))
+        }
+        #expect([60, 70, 71, 75].map { clock.moment(of: $0, now: now).seconds } == [1, 1, 3, 3])
+        #expect(clock.moment(of: 76, now: now) == now)
+        // Who has all up to there has all that had happened by then.
+        #expect([69, 70, 73, 75].map { clock.end(of: $0, now: now)?.seconds } == [nil, 2, 2, 9000])
+    }
+
+    @Test func `it keeps the newer half when it is full`() {
+        var clock = RevisionClock()
+        for second in 1...Int64(RevisionClock.marksMax) + 1 { clock.note(second, at: Moment(seconds: second)) }
+        let last = Int64(RevisionClock.marksMax) + 1
+        #expect(clock.moment(of: last, now: Moment(seconds: last + 9)).seconds == last)
+        #expect(clock.moment(of: 1, now: Moment(seconds: last + 9)).seconds == Int64(RevisionClock.marksMax) / 2 + 1)
+    }
+}
+
+@Suite struct TurnTests {
+    private func member(_ name: String, leads: Bool = false, isUp: Bool = true) -> BackupTurn.Member {
+        BackupTurn.Member(name: name, isLeader: leads, isUp: isUp)
+    }
+
+    @Test func `the first follower that is up takes the backups, the leader when there is no other`() {
+        #expect(BackupTurn.host([member("b"), member("c"), member("a", leads: true)]) == "b")
+        #expect(BackupTurn.host([member("b", isUp: false), member("c"), member("a", leads: true)]) == "c")
+        #expect(BackupTurn.host([member("b", isUp: false), member("a", leads: true)]) == "a")
+        #expect(BackupTurn.host([member("a", isUp: false)]) == nil)
+    }
+
+    @Test func `a report comes back as it was written`() throws {
+        var report = BackupReport(cluster: "main", since: at("2026-12-18T14:00:00Z"), written: at("2026-12-18T14:05:00.5Z"))
+        (report.isTaking, report.isSealed, report.phase) = (true, false, "idle")
+        var target = BackupReport.Target(name: "near")
+        target.verified = BackupName(history, revision: 7, taken: at("2026-12-18T14:00:00Z"))
+        (target.trouble, target.changesTrouble, target.failures) = ("full", "cut off", 2)
+        report.targets = [target, BackupReport.Target(name: "far")]
+        #expect(BackupReport(Array(report.json.text().utf8)) == report)
+        #expect(BackupReport(Array("{}".utf8)) == nil)
+    }
+}

@@ -1,0 +1,34 @@
+// Keys read from a snapshot file are those that a server would have returned.
+
+import JSON
+import Primitives
+import TestSupport
+import Testing
+
+@Suite struct `Util: keys out of a snapshot` {
+    private let workshop = Workshop()
+
+    @Test(arguments: ["store-3.5.1.snapshot", "store-3.4.23.snapshot"])
+    func `the last word about each key counts`(snapshot: String) throws {
+        workshop.place(snapshot, as: "s.db")
+        let all = try JSONValue(parsing: workshop.util("get", "s.db", "", "--prefix", "-w", "json").output)
+        let keys = all["kvs"]?.array ?? []
+        // As `verify` counts them: deleted ones are none.
+        #expect(keys.count == 5 && all["count"]?.int64 == 5 && all["revision"]?.int64 == 12)
+        let first = try #require(keys.first?["key"]?.string.flatMap { Base64.decode($0.utf8) })
+        let name = String(decoding: first, as: UTF8.self)
+        let value = try #require(keys.first?["value"]?.string.flatMap { Base64.decode($0.utf8) })
+        #expect(workshop.util("get", "s.db", name).output == "\(name)\n\(String(decoding: value, as: UTF8.self))\n")
+        #expect(workshop.util("get", "s.db", name + "?").output.isEmpty)
+        #expect(workshop.util("get", "s.db").status != 0)
+    }
+
+    @Test func `a restore for etcd's own server is what its tool makes of it`() {
+        workshop.place("store-3.5.1.snapshot", as: "s.db")
+        let run = workshop.util("snapshot", "restore", "s.db", "--data-dir", "theirs", "--for-etcd")
+        #expect(run.status == 0, "\(run.errors)")
+        #expect(workshop.exists("theirs/member/snap/db") && !workshop.exists("theirs.ours") && !workshop.exists("theirs/member/covey.json"))
+        #expect(workshop.util("hashkv", "theirs").output == "423053886, 12, 6\n")
+        #expect(workshop.util("inspect", "theirs").output.contains("data of etcd"))
+    }
+}

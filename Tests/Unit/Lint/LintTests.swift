@@ -1,0 +1,259 @@
+// Rules that hold everywhere in the source tree, so that a reader can rely on them.
+
+import Foundation
+import Testing
+
+private let root = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
+    .deletingLastPathComponent().deletingLastPathComponent()
+
+private struct SourceFile: Sendable, CustomStringConvertible {
+    let path: String
+    let text: String
+    let lines: [Substring]
+    var description: String { path }
+    var isGenerated: Bool { path.contains("/Generated/") }
+}
+
+/// Read once for all tests.
+private let everything: [SourceFile] = ["Sources", "Tests"].flatMap { folder in
+    let base = root.appendingPathComponent(folder).path
+    let names = FileManager.default.enumerator(atPath: base)?.compactMap { $0 as? String } ?? []
+    return names.filter { $0.hasSuffix(".swift") }.sorted().map { name in
+        let text = (try? String(contentsOfFile: base + "/" + name, encoding: .utf8)) ?? ""
+        return SourceFile(path: folder + "/" + name, text: text, lines: text.split(separator: "\n", omittingEmptySubsequences: false))
+    }
+}
+
+/// The programs and libraries that tests use. They follow the rules for `Sources`.
+private let testTools = ["Tests/Support/", "Tests/Simulation/", "Tests/Benchmarks/", "Tests/Fuzz/Generator/"]
+
+/// All Swift files below a directory of the checkout. A directory without any is an error, so that a move cannot disable a rule.
+private func files(_ directory: String) -> [SourceFile] {
+    let found = everything.filter { file in
+        testTools.contains(where: file.path.hasPrefix) ? directory == "Sources" : file.path.hasPrefix(directory + "/")
+    }
+    #expect(!found.isEmpty, "no Swift files in \(directory)")
+    return found
+}
+
+/// The modules that turn input into actions and do no I/O, with their directories below `Sources`.
+private let pureModules = [
+    "Primitives": "Base/Primitives", "Protobuf": "Base/Protobuf", "JSON": "Base/JSON", "CLI": "Base/CLI", "HTTP1": "Net/HTTP1",
+    "GRPC": "Net/GRPC", "Raft": "Store/Raft", "MVCC": "Store/MVCC", "StateMachine": "Store/StateMachine",
+    "Compatibility": "Store/Compatibility", "Formats": "Store/Formats", "ReplicaCore": "Server/ReplicaCore", "RaftWire": "Server/RaftWire",
+    "Inventory": "Cluster/Inventory", "Planner": "Cluster/Planner", "Recovery": "Cluster/Recovery", "BackupModel": "Cluster/Backup/Model",
+]
+
+/// The code that operates clusters.
+private let controlPlane = ["Sources/Cluster", "Sources/Tools/CoveyCLI"]
+
+/// "path:line: text" of each line that matches.
+private func offenders(_ folder: String, generatedToo: Bool = true, where matches: (Substring) -> Bool) -> [String] {
+    offenders(files(folder).filter { generatedToo || !$0.isGenerated }, where: matches)
+}
+
+private func offenders(_ files: [SourceFile], where matches: (Substring) -> Bool) -> [String] {
+    files.flatMap { file in
+        file.lines.enumerated().filter { matches($0.element) }.map { "\(file.path):\($0.offset + 1): \($0.element)" }
+    }
+}
+
+/// The same of lines that contain one of some words. Few files do, and only those are looked at line by line.
+private func offenders(_ folder: String, having words: [String], unless isExcused: (Substring) -> Bool = { _ in false }) -> [String] {
+    offenders(files(folder).filter { file in words.contains { file.text.contains($0) } }) { line in
+        words.contains { line.contains($0) } && !isExcused(line)
+    }
+}
+
+private func imports(_ line: Substring) -> String? {
+    guard let first = line.utf8.first, first != UInt8(ascii: " "), first != UInt8(ascii: "/") else { return nil }
+    var words = line.split(separator: " ")
+    while let first = words.first, first.hasPrefix("@") || ["package", "internal", "public", "private"].contains(first) {
+        words.removeFirst()
+    }
+    return words.first == "import" && words.count > 1 ? String(words.last!) : nil
+}
+
+@Suite struct LintTests {
+    @Test func `pure modules import only pure modules`() {
+        let found = pureModules.values.flatMap {
+            offenders("Sources/" + $0) { line in imports(line).map { pureModules[$0] == nil } ?? false }
+        }
+        #expect(found == [])
+    }
+
+    /// The agent and the operator's commands share the planner and the operations, and do not know each other.
+    @Test func `only the control plane imports the control plane`() {
+        let layers = ["Planner", "Operations", "Agent", "CoveyCLI"]
+        let allowed = [
+            "Cluster/Planner": [], "Cluster/Operations": ["Planner"], "Cluster/Agent": ["Planner", "Operations"],
+            "Tools/CoveyCLI": ["Planner", "Operations"], "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
+            "Tools/Control": [],
+        ]
+        for (directory, below) in allowed {
+            let found = offenders("Sources/" + directory) { line in
+                imports(line).map { layers.contains($0) && !below.contains($0) } ?? false
+            }
+            #expect(found == [])
+        }
+    }
+
+    @Test func `no Foundation in the product`() {
+        #expect(offenders("Sources") { imports($0)?.hasPrefix("Foundation") == true } == [])
+    }
+
+    /// The compiler accepts it there, and does nothing: other modules call the function, and generic ones look up their types each time.
+    @Test func `nothing is called inlinable in a type that other modules cannot inline`() {
+        let found = files("Sources").filter { $0.text.contains("@inlinable") }.flatMap { file in
+            var (isUsable, before) = (true, Substring())
+            return offenders([file]) { line in
+                defer { before = line }
+                if line.hasPrefix("extension ") { isUsable = true }
+                if line.first != " ", line.last == "{", ["struct ", "class ", "enum "].contains(where: { line.contains($0) }) {
+                    isUsable = line.contains("@usableFromInline") || before.hasSuffix("@usableFromInline")
+                }
+                return line.first == " " && line.contains("@inlinable") && !isUsable
+            }
+        }
+        #expect(found == [])
+    }
+
+    @Test func `only the client library is public`() {
+        let found = ["Base", "Net", "Store", "Server", "Cluster", "Tools"].flatMap { folder in
+            offenders("Sources/" + folder) { $0.drop { $0 == " " }.hasPrefix("public ") }
+        }
+        #expect(found == [])
+    }
+
+    /// The thread sanitizer does not see the standard library's lock; Base/Linux has one that it does, where it is needed.
+    @Test func `locks are those the thread sanitizer can see`() {
+        let mixed = (files("Sources") + files("Tests")).filter { file in
+            file.lines.contains("import Synchronization") && file.lines.contains { $0.contains("Mutex") }
+        }
+        #expect(mixed.map(\.path) == [])
+    }
+
+    /// Swift converts the closure on the way in and out of each `withLock`, and stores the converted one: a leak at every access.
+    @Test func `no closure is the value of a mutex`() {
+        #expect(offenders("Sources") { $0.contains("Mutex<(") && $0.contains("->") || $0.contains("Mutex<@") } == [])
+    }
+
+    @Test func `no leftover markers`() {
+        let markers = ["TO" + "DO", "FIX" + "ME", "XX" + "X:", "HA" + "CK:"]
+        let found = ["Sources", "Tests"].flatMap { offenders($0, having: markers) }
+        #expect(found == [])
+    }
+
+    @Test func `a file holds one idea`() {
+        let found = files("Sources").filter { !$0.isGenerated && $0.lines.count > 700 }.map {
+            "\($0.path): \($0.lines.count) lines"
+        }
+        #expect(found == [])
+    }
+
+    /// What a file adds to another file's type for itself alone nobody else meets.
+    @Test func `nobody has to know more than thirty methods of a type`() {
+        var homes: [Substring: String] = [:]
+        var methods: [(type: Substring, file: String, isHidden: Bool)] = []
+        for file in controlPlane.flatMap(files) {
+            var type: Substring = ""
+            for line in file.lines {
+                let words = line.split { " :<{(".contains($0) }
+                if let first = line.first, first.isLetter, let kind = words.firstIndex(where: Self.kinds.contains), kind + 1 < words.count {
+                    type = words[kind + 1]
+                    if words[kind] != "extension" { homes[type] = file.path }
+                } else if line.hasPrefix("    "), !line.hasPrefix("     "), words.prefix(5).contains("func") {
+                    methods.append((type, file.path, words.contains { $0 == "private" || $0 == "fileprivate" }))
+                }
+            }
+        }
+        let known = methods.filter { !$0.isHidden || homes[$0.type] == $0.file }
+        #expect(known.count > 500)
+        let found = Dictionary(grouping: known, by: \.type).mapValues(\.count).filter { $0.value > 30 }
+        #expect(found == [:])
+    }
+
+    private static let kinds: Set<Substring> = ["class", "struct", "enum", "protocol", "extension", "actor"]
+
+    @Test func `whatever the journal is told by an id is explained in the catalog`() throws {
+        let catalog = try String(contentsOf: root.appendingPathComponent("Units/catalog/covey.catalog"), encoding: .utf8)
+        let ids = files("Sources").flatMap(\.lines).compactMap { line -> Substring? in
+            guard line.utf8.count > 32, line.utf8.last == UInt8(ascii: "\"") else { return nil }
+            let parts = line.split(separator: "\"")
+            guard line.contains("static let "), parts.count == 2, parts[1].count == 32, parts[1].allSatisfy(\.isHexDigit) else {
+                return nil
+            }
+            return parts[1]
+        }
+        #expect(ids.count > 10)
+        #expect(ids.filter { !catalog.contains("-- \($0)\n") } == [])
+    }
+
+    /// Headings are named as in a link: `docs/spec/apply.md#alarms`.
+    @Test func `documents that are cited have what is cited`() throws {
+        var checked = 0
+        for file in ["Sources", "Tests"].flatMap(files) where file.text.contains("docs/") {
+            for match in file.text.matches(of: #/\bdocs/[-a-z0-9/]+\.md(?:#([-a-z0-9]+))?/#) {
+                let path = String(match.output.0.prefix { $0 != "#" })
+                let document = try? String(contentsOf: root.appendingPathComponent(path), encoding: .utf8)
+                let headings = (document ?? "").split(separator: "\n").filter { $0.hasPrefix("#") }.map(anchor)
+                #expect(document != nil, "\(file.path) cites \(match.output.0)")
+                if let wanted = match.output.1 { #expect(headings.contains(String(wanted)), "\(file.path) cites \(match.output.0)") }
+                checked += 1
+            }
+        }
+        #expect(checked > 25)
+    }
+
+    /// Whoever searches a page for what is on the screen must find it there.
+    @Test func `what the table of mishaps quotes is what the program says`() throws {
+        let lines = controlPlane.flatMap(files).flatMap(\.lines)
+        // Texts that are continued on the next line.
+        let code = lines.joined(separator: "\n").replacing(#/"\n\s*\+ "/#, with: "").replacing(#/\\\n\s*/#, with: "")
+        let page = try String(contentsOf: root.appendingPathComponent("docs/operations/hosts.md"), encoding: .utf8)
+        var checked = 0
+        for table in page.components(separatedBy: "\n| What happened |").dropFirst() {
+            for row in table.components(separatedBy: "\n\n")[0].split(separator: "\n").dropFirst(2) {
+                let said = row.components(separatedBy: " | ").dropFirst().first ?? ""
+                for quote in said.matches(of: #/`([^`]+)`/#).map(\.output.1) where !quote.hasPrefix("covey ") {
+                    // What differs from host to host is not part of the sentence.
+                    for part in String(quote).split(separator: #/\.\.\.|\b(kv|db)?\d+\b|\bmain\b|~|\/[\w\/.]+|"[^"]*"|[():;,]/#) {
+                        let words = part.trimmingCharacters(in: .whitespaces)
+                        guard words.contains(" ") else { continue }
+                        // Not in the expectation, which would show all of the code.
+                        let isSaid = code.contains(words)
+                        #expect(isSaid, "nobody says \"\(words)\": \(row)")
+                        checked += 1
+                    }
+                }
+            }
+        }
+        #expect(checked > 30)
+    }
+
+    private func anchor(_ heading: Substring) -> String {
+        String(
+            heading.drop { $0 == "#" || $0 == " " }.lowercased()
+                .compactMap { $0.isLetter || $0.isNumber || $0 == "-" ? $0 : $0 == " " ? "-" : nil })
+    }
+
+    @Test func `lines fit`() {
+        // Tests hold recorded texts and tables, a line a case.
+        let found = offenders("Sources", generatedToo: false) { $0.count > 140 }
+        #expect(found == [])
+    }
+
+    @Test func `tests wait for events and do not sleep`() {
+        let calls = ["usleep(", "nanosleep(", "Task.sleep", "Thread.sleep", " sleep("]
+        let found = offenders("Tests", having: calls) { $0.contains("let calls = ") }
+        #expect(found == [])
+    }
+
+    @Test func `no placeholder stays where real files are`() {
+        let folders = Set(files("Sources").filter { !$0.path.hasSuffix("/Placeholder.swift") }.map { folder(of: $0.path) })
+        let found = files("Sources").filter { $0.path.hasSuffix("/Placeholder.swift") && folders.contains(folder(of: $0.path)) }
+        #expect(found.map(\.path) == [])
+    }
+
+    private func folder(of path: String) -> String { String(path[..<path.lastIndex(of: "/")!]) }
+}

@@ -1,0 +1,122 @@
+// The index that a stopped member leaves for its next start. `StoreModelTests` compares stores that begin with one with the model.
+
+import Glibc
+import TestSupport
+import Testing
+
+@testable import MVCC
+@testable import Primitives
+
+@Suite struct SavedIndexTests {
+    private static func fill(_ store: KeyValueStore, _ disk: InMemoryStore, _ count: Int) {
+        let value: [UInt8] = [0x76]
+        for i in 0..<count {
+            let key = [UInt8]("key/\(i * 7 % count)".utf8)
+            store.beginWrite()
+            store.put(key.rawSpan, value.rawSpan, lease: 0)
+            _ = store.endWrite()
+        }
+        disk.submit(store.takeBatch())
+        store.batchCommitted(disk.committedBatch)
+    }
+
+    private static func saved(_ store: KeyValueStore) -> [[UInt8]] {
+        let file = SavedBytes()
+        store.save([([0x61], 7)], to: file)
+        return file.portions
+    }
+
+    /// The same as a member writes it that serves.
+    private static func walked(_ store: KeyValueStore) -> [[UInt8]] {
+        let file = SavedBytes()
+        var walk = store.beginIndexWalk()
+        while !walk.isFinished {
+            store.save(&walk, keysMost: 20) { $0.elementsEqual([UInt8]("key/1".utf8).rawSpan) ? 7 : 0 }
+            walk.take().write(to: file)
+        }
+        return file.portions
+    }
+
+    private static func golden(_ name: String, _ make: () -> [[UInt8]]) -> [[UInt8]] {
+        if getenv("REWRITE_GOLDEN") != nil {
+            let path = #filePath.replacing("SavedIndexTests.swift", with: "Data/" + name)
+            let file = fopen(path, "w")
+            _ = fputs(make().map { Hexadecimal.encode($0) + "\n" }.joined(), file)
+            _ = fclose(file)
+        }
+        return RecordedFiles.lines(name).map { Hexadecimal.decode(String(decoding: $0, as: UTF8.self)) ?? [] }
+    }
+
+    @Test(arguments: [false, true]) func `what was cut off or belongs to another layout is not taken`(whileServing: Bool) throws {
+        let disk = InMemoryStore()
+        let store = try KeyValueStore(disk)
+        Self.fill(store, disk, 3000)
+        let portions = whileServing ? Self.walked(store) : Self.saved(store)
+        #expect(SavedIndex(SavedBytes(portions))?.index.count == 3000)
+        for count in portions.indices { #expect(SavedIndex(SavedBytes(Array(portions[..<count]))) == nil) }
+        var other = portions
+        other[0][0] ^= 1
+        #expect(SavedIndex(SavedBytes(other)) == nil)
+    }
+
+    /// An entry with a history so long that it has chunks of its own, and one that had them.
+    @Test func `large blocks and free ones are there again`() throws {
+        let disk = InMemoryStore()
+        let store = try KeyValueStore(disk)
+        let value: [UInt8] = [0x76]
+        for key in [[0x61], [0x62]] as [[UInt8]] {
+            for _ in 0..<25_000 {
+                store.beginWrite()
+                store.put(key.rawSpan, value.rawSpan, lease: 0)
+                _ = store.endWrite()
+            }
+            disk.submit(store.takeBatch())
+            store.batchCommitted(disk.committedBatch)
+            if key == [0x61] {
+                try store.compact(store.currentRevision)
+                while !store.compactionStep(budget: 10_000) {}
+            }
+        }
+        disk.submit(store.takeBatch())
+        store.batchCommitted(disk.committedBatch)
+        disk.saveIndex { store.save([], to: $0) }
+        let copy = disk.crashed()
+        let again = try KeyValueStore(copy)
+        again.index.verify()
+        #expect(again.indexUsedBytes == store.indexUsedBytes && again.indexAllocatedBytes == store.indexAllocatedBytes)
+        #expect(try again.hash(40_000).hash == store.hash(40_000).hash)
+        try again.compact(again.currentRevision)
+        while !again.compactionStep(budget: 10_000) {}
+        Self.fill(again, copy, 1000)
+        again.index.verify()
+    }
+
+    /// Members with an older program leave theirs to this one. If it fails, raise `SavedIndex.layout` or `SavedKeys.layout`, and then write
+    /// the files with REWRITE_GOLDEN=1.
+    @Test(arguments: [false, true]) func `an index of this layout means what it meant`(whileServing: Bool) throws {
+        let disk = InMemoryStore()
+        let store = try KeyValueStore(disk)
+        Self.fill(store, disk, 70)
+        Self.fill(store, disk, 9)
+        store.beginWrite()
+        let (from, to) = ([UInt8]("key/3".utf8), [UInt8]("key/5".utf8))
+        let deleted = store.deleteRange(from.rawSpan, to.rawSpan)
+        _ = store.endWrite()
+        #expect(deleted > 2)
+        disk.submit(store.takeBatch())
+        store.batchCommitted(disk.committedBatch)
+        let portions = Self.golden(whileServing ? "saved-keys.txt" : "saved-index.txt") {
+            whileServing ? Self.walked(store) : Self.saved(store)
+        }
+        let saved = try #require(SavedIndex(SavedBytes(portions)))
+        saved.index.verify()
+        #expect(saved.currentRevision == store.currentRevision && saved.tombstones.count == store.tombstones.count)
+        #expect(saved.superseded.count == store.superseded.count && saved.leases.map(\.lease) == [7])
+        for i in 0..<70 {
+            let key = [UInt8]("key/\(i)".utf8)
+            for revision in 1...store.currentRevision {
+                #expect(saved.index.version(of: key.rawSpan, at: revision) == store.index.version(of: key.rawSpan, at: revision))
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+// Moving its manifest is enough to stop and start the API server on a host.
+
+import Crypto
+import GRPC
+import Operations
+import Planner
+import Protobuf
+import Recovery
+import TestSupport
+import Testing
+
+@testable import Agent
+
+@Suite struct APIServerTests {
+    private let keeper: HostKeeper
+    private let places: APIServerPlaces
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
+    private let port = freePort()
+
+    init() throws {
+        keeper = HostKeeper(
+            AgentFolders(root: temporaryFolder("api-server")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378),
+            RememberingBackend())
+        places = APIServerPlaces(keeper.folders)
+        let operation = AgentPB.Operation(id: "a", kind: "restore", epoch: 1)
+        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+    }
+
+    private func place(_ path: String) throws {
+        try KeyFile.makeFolder(String(path.prefix(upTo: path.lastIndex(of: "/")!)))
+        try KeyFile.write(Array("    - --bind-address=127.0.0.1\n    - --secure-port=\(port)\n".utf8), to: path, mode: 0o600)
+    }
+
+    private func stop() throws(GRPCStatus) -> OrderAnswer {
+        try keeper.carryOut(StopAPIServerStep.self, Ordered(StopAPIServer(), header: header), by: "operator")
+    }
+
+    private func start() throws(GRPCStatus) -> OrderAnswer {
+        try keeper.carryOut(StartAPIServerStep.self, Ordered(StartAPIServer(), header: header), by: "operator")
+    }
+
+    @Test func `its manifest is set aside and comes back, once`() throws {
+        #expect(throws: GRPCStatus.self, "there is none") { try stop() }
+        #expect(places.sight() == nil)
+        try place(places.manifest)
+        #expect(try start().isChanged == false)
+        #expect(try stop().isChanged)
+        #expect(!places.isPlaced && places.isSetAside)
+        #expect(try stop().isChanged == false)
+        #expect(try start().isChanged)
+        #expect(places.isPlaced && !places.isSetAside)
+    }
+
+    @Test func `with two manifests nobody guesses`() throws {
+        try place(places.manifest)
+        try place(places.aside)
+        #expect(throws: GRPCStatus.self) { try stop() }
+        #expect(throws: GRPCStatus.self) { try start() }
+        #expect(places.isPlaced && places.isSetAside)
+    }
+
+    @Test func `nobody listens where its manifest says`() throws {
+        try place(places.aside)
+        try place(keeper.folders.kubernetes + "/pki/ca.crt")
+        try KeyFile.write(
+            CertificateAuthority.create(name: "kubernetes", now: 1_800_000_000, validitySeconds: 86_400).certificate.pem,
+            to: keeper.folders.kubernetes + "/pki/ca.crt", mode: 0o644)
+        let sight = try #require(places.sight())
+        #expect(sight.isSetAside && !sight.isListening && !sight.isReady, "\(sight.words)")
+        #expect(APIServerSight(sight.json) == sight)
+    }
+}

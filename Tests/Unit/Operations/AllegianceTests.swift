@@ -1,0 +1,121 @@
+// Which authority a host belongs to: who may enroll it again, and what a list of revoked certificates remembers.
+
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import JSON
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+@testable import Planner
+
+@Suite struct AllegianceTests {
+    private let base = temporaryFolder("allegiance")
+    private let inventory: Inventory
+    private var folders: AgentFolders { AgentFolders(root: base + "/kv1") }
+
+    init() throws {
+        let text = "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}}\n"
+        inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
+    }
+
+    private func machine(_ name: String) -> StateFolder { StateFolder("\(base)/\(name)", cluster: "main") }
+
+    /// Nil: the host is this machine's now.
+    private func enroll(_ authorities: FleetAuthorities, release: String = "") throws -> String? {
+        let command = JoinCommand(folders: folders)
+        do {
+            let pem = try command.prepare("kv1")
+            try command.notePending(HostRecord(name: "kv1", address: "10.0.0.1", port: 2378))
+            let leaf = try authorities.issueAgent(inventory.hosts[0], Array(pem.utf8))
+            let authority = authorities.agents.certificate
+            _ = try command.take(
+                certificate: leaf.pem, authority: authority.pem, pin: AuthorityPin.of(authority), release: release)
+            return nil
+        } catch let error as JoinCommand.Refused { return error.description }
+    }
+
+    @Test func `a host goes over to another authority only by a token that was printed on it, once`() throws {
+        let (first, second) = (try FleetAuthorities.making(machine("a"), inventory), try FleetAuthorities.making(machine("b"), inventory))
+        #expect(try enroll(first) == nil)
+        #expect(try enroll(first) == nil, "its own authority may do so again")
+        let before = try KeyFile.read(folders.certificate).bytes
+        #expect(try enroll(second)?.contains("this host belongs to \"main agent CA\"") == true)
+        let tokens = EnrolmentTokens(folder: folders.identity + "/releases")
+        #expect(try enroll(second, release: "00000000." + String(repeating: "0", count: 32))?.contains("was not printed by") == true)
+        #expect(try KeyFile.read(folders.certificate).bytes == before && folders.authorityIs(first))
+        #expect(throws: JoinCommand.Refused.self) { try Allegiance(folders).check(pin: "", release: "") }
+        let token = try tokens.make(for: "this host", lifetimeSeconds: 60, now: Int64(time(nil)))
+        try Allegiance(folders).check(pin: "", release: token)
+        #expect(try enroll(second, release: token) == nil && folders.authorityIs(second))
+        #expect(try enroll(first, release: token)?.contains("already") == true)
+    }
+
+    @Test func `authorities are made by an enrolment and by nothing else`() throws {
+        let failure = #expect(throws: PKIError.self) { try FleetAuthorities(machine("c"), inventory) }
+        #expect(failure.map { "\($0)" }?.contains("covey operator request") == true)
+        #expect(!KeyFile.exists(machine("c").root), "nothing is left that looks like one")
+        #expect(throws: PKIError.self) { try FleetIdentity.ofOperator(machine("c"), inventory) }
+    }
+
+    @Test func `an operator is let in without the authorities, under a name that nobody else can take`() throws {
+        let root = try FleetAuthorities.making(machine("a"), inventory)
+        let theirs = machine("colleague")
+        var request = try OperatorGrant.request("alice", "main", theirs)
+        #expect(OperatorRequest(request.json) == request)
+        let grant = try OperatorGrant(request, by: root, seconds: 3600)
+        try #require(OperatorGrant(grant.json) == grant)
+        try grant.accept(theirs)
+        let identity = try FleetIdentity.ofOperator(theirs, inventory)
+        #expect(identity.authorities == nil && !FleetAuthorities.areHere(theirs))
+        let leaf = try Certificate.load(identity.toAgents.certificate)[0]
+        #expect(leaf.commonName == "operator:alice" && leaf.issuer == root.agents.certificate.subject)
+        #expect(HostKeeper.isOperator(leaf.commonName) && !HostKeeper.isOperator("operators") && !HostKeeper.isOperator("agent:operator"))
+        #expect(try Certificate.load(identity.toMembers.certificate)[0].commonName == "root")
+        #expect(root.book.all(now: root.now).filter { $0.owner == "operator alice" }.count == 2)
+        // The name in the text is not the one that was asked for.
+        request.name = "bob"
+        #expect(throws: PKIError.self) { try OperatorGrant(request, by: root, seconds: 3600) }
+        #expect(throws: PKIError.self) { try grant.accept(machine("stranger")) }
+    }
+
+    @Test func `what was revoked stays so, is told once, and reaches the files servers look at`() throws {
+        var now: Int64 = 1_700_000_000
+        let keeper = HostKeeper(
+            folders, HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend(), time: { now })
+        _ = try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "members", epoch: 1)))
+        func revoke(_ authority: String, _ serial: String, ends: Int64) throws -> AgentPB.StepResponse {
+            let record = AgentPB.IssuedCertificate(authority: authority, serial: serial, owner: "kv3", notAfter: ends)
+            let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
+            return try keeper.carryOut(RevokeCertificates.self, .init(header: header, certificates: [record]), by: "operator")
+        }
+        #expect(try revoke("peer", "41aa", ends: now + 100).isChanged)
+        #expect(try !revoke("peer", "41aa", ends: now + 100).isChanged)
+        #expect(try revoke("agent", "42bb", ends: now + 1000).isChanged)
+        #expect(throws: GRPCStatus.self) { try revoke("nobody", "42bb", ends: now + 1000) }
+        #expect(throws: GRPCStatus.self) { try revoke("peer", "not a number", ends: now + 1000) }
+        let peers = keeper.folders.revokedList("main", .peer)
+        #expect(try RevocationList.load(peers).contains([0x41, 0xaa]) && RevocationList.load(peers).count == 1)
+        #expect(try RevocationList.load(keeper.folders.revokedList("main", .client)).isEmpty)
+        #expect(try RevocationList.load(keeper.folders.revokedIdentities).contains([0x42, 0xbb]))
+        #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
+        // A line that a crash cut short spoils no other.
+        let book = CertificateBook(keeper.folders.revoked("main"))
+        try KeyFile.write(try KeyFile.read(book.path).bytes + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
+        #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
+        #expect(keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
+        now += 500
+        #expect(keeper.cluster("main").revocations.all().map(\.serial) == ["42bb", "43cc"], "what has ended needs no list")
+    }
+}
+
+extension AgentFolders {
+    fileprivate func authorityIs(_ authorities: FleetAuthorities) -> Bool {
+        (try? Certificate.load(authority).first)?.fingerprint == authorities.agents.certificate.fingerprint
+    }
+}

@@ -1,0 +1,104 @@
+import CLI
+import Crypto
+import Glibc
+import JSON
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+
+/// What holds for all commands of the operator and of hosts, whatever they do.
+@Suite struct CommandTests {
+    struct Case: Sendable {
+        var words: [String]
+        var complaint: String?
+    }
+
+    private static let tree = VerbTree(OperatorCommands.all + AgentCommands.all(refusal: { _ in nil }))
+
+    @Test(arguments: [
+        Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run does nothing with --cluster"),
+        Case(words: ["apply", "--reason", "x"], complaint: "--reason does nothing without --override"),
+        Case(words: ["pause", "--reason", "x"]), Case(words: ["apply", "a.yaml"]),
+        Case(words: ["apply", "a.yaml", "b.yaml"], complaint: "it takes only [INVENTORY]: b.yaml"),
+        Case(words: ["restart", "kv1", "kv2"], complaint: "it takes only [HOST]: kv2"),
+        Case(words: ["enroll", "--ttl", "1m"], complaint: "--ttl does nothing without --token"),
+        Case(words: ["schema", "now"], complaint: "it takes no arguments: now"), Case(words: ["certs", "renew", "a", "b", "c"]),
+    ]) func `what would do nothing is refused`(_ example: Case) throws {
+        guard case .run(let command) = try CommandLineParser(Self.tree.command, prefixMatching: false).parse(example.words) else {
+            Issue.record("\(example.words) is help")
+            return
+        }
+        #expect(Self.tree.complaint(command) == example.complaint)
+    }
+
+    @Test(arguments: [
+        ("backup create", "now"), ("backup list", "ls"), ("backup -- create", "now"), ("help backup create", "now"), ("aply", "apply"),
+        ("sever", "server"), ("member ad kv4", "add"), ("agent jion", "join"), ("kubeadm restor", "restore"), ("op xyzzy", "resume"),
+        ("quota sett /a 1MB", "set"), ("ctl putt a b", "put"), ("ctl member lsit", "list"), ("ctl help lease grnat", "grant"),
+        ("util snapshot restor2", "restore"), ("server gatway start", "gateway"), ("server grpc-proxy strat", "start"),
+    ]) func `a mistyped subcommand exits with 2 and suggests the right one`(line: String, suggestion: String) {
+        let run = Subprocess.run(RealTools.covey, line.split(separator: " ").map(String.init))
+        #expect(run.status == 2 && run.output.contains("\t\(suggestion)\n"), "\(run.output)")
+    }
+
+    @Test(arguments: [("etcdctl", "member"), ("etcdutl", "snapshot"), ("etcd", "gateway")])
+    func `under upstream's names a mistyped subcommand shows help as upstream does`(name: String, group: String) throws {
+        let directory = temporaryFolder("personality")
+        try KeyFile.makeFolder(directory)
+        symlink(RealTools.covey, "\(directory)/\(name)")
+        let run = Subprocess.run("\(directory)/\(name)", [group, "xyzzy"])
+        #expect(run.status == 0 && run.output.lowercased().contains("usage"), "\(run.output)")
+    }
+
+    @Test func `help has no heading without anything below it`() {
+        let usage = GroupedUsage(root: Self.tree.command, version: "1", apiVersion: "3.5")
+        for command in Self.tree.command.commands {
+            let lines = usage.text([command.name], command).split(separator: "\n", omittingEmptySubsequences: false)
+            for (number, line) in lines.enumerated() where line.hasSuffix(":") && !line.hasPrefix("\t") {
+                #expect(lines.dropFirst(number + 1).first?.isEmpty == false, "\(command.name): \(line)")
+            }
+        }
+    }
+
+    /// Whose words no program reads: with the reason.
+    private static let speakForThemselves = [
+        "agent": "a daemon, which speaks to the journal", "schema": "prints a JSON Schema, and nothing else",
+    ]
+
+    /// All that do something, hidden ones aside.
+    private static func all(below command: Command, _ path: [String] = []) -> [(path: [String], command: Command)] {
+        command.commands.filter { !$0.hidden }.flatMap { next in
+            let path = path + [next.name]
+            return (next.runnable ? [(path, next)] : []) + all(below: next, path)
+        }
+    }
+
+    @Test func `every command answers programs with one document, and so do its errors`() throws {
+        let folder = temporaryFolder("commands")
+        try KeyFile.makeFolder(folder)
+        let commands = Self.all(below: Self.tree.command)
+        #expect(commands.count > 60)
+        for (path, command) in commands {
+            let name = path.joined(separator: " ")
+            guard Self.speakForThemselves[name] == nil else { continue }
+            let options = command.options.filter { $0.name == "output" || $0.shorthand == "o" }
+            #expect(options.map(\.choices) == [["table", "json"]], "covey \(name): -o is for what it prints")
+            // Without an inventory hardly any of them can do anything; each says so.
+            let done = Subprocess.run(
+                "/bin/sh", ["-c", "cd $0; exec \"$@\" -o json 2>/dev/null </dev/null", folder, RealTools.covey] + path)
+            guard let answer = try? JSONValue(parsing: done.output) else {
+                Issue.record("covey \(name) -o json says, with exit code \(done.status): \(done.output)")
+                continue
+            }
+            // An inventory is in a format of its own.
+            if name != "init" { #expect(answer["schemaVersion"]?.int64 == 1, "covey \(name)") }
+            guard done.status != 0 else { continue }
+            #expect(
+                answer["command"]?.string == name && answer["exitCode"]?.int64 == Int64(done.status) && answer["problem"]?.string != "",
+                "\(done.output)")
+        }
+    }
+}

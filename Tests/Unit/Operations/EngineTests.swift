@@ -1,0 +1,69 @@
+// What an inventory and a cluster need before the engine can be changed.
+
+import Inventory
+import Testing
+import YAML
+
+@testable import Operations
+@testable import Planner
+
+struct EngineTests {
+    private static let hosts = "  hosts: {kv1: 10.0.0.1}"
+
+    @Test(arguments: [
+        ("spec:\n  server: {engine: etcd, program: /opt/etcd} # why\n", "spec:\n  server: {engine: covey, program: /opt/etcd} # why\n"),
+        ("spec:\n  server:\n    # upstream's\n    engine: \"etcd\"\n", "spec:\n  server:\n    # upstream's\n    engine: \"covey\"\n"),
+        ("spec:\n  server: {version: 3.5.1, engine: 'etcd'}\n", "spec:\n  server: {version: 3.5.1, engine: 'covey'}\n"),
+        ("spec:\n", "spec:\n  server: {engine: etcd}\n"),
+        ("spec:\n  server: {}\n", "spec:\n  server: {engine: etcd}\n"),
+        ("spec:\n  server: {program: /opt/etcd}\n", "spec:\n  server: {engine: etcd, program: /opt/etcd}\n"),
+        ("spec:\n  server:\n    program: /opt/etcd\n", "spec:\n  server:\n    engine: etcd\n    program: /opt/etcd\n"),
+    ])
+    func `one word of an inventory changes, and nothing else`(_ before: String, _ after: String) throws {
+        let (before, after) = ("metadata: {name: main}\n\(before)\(Self.hosts)", "metadata: {name: main}\n\(after)\(Self.hosts)")
+        let file = try InventoryFile.parse(Array(before.utf8), "cluster.yaml")
+        let other = file.inventory.engine.name == "covey" ? "etcd" : "covey"
+        let (changed, text) = try file.with(engine: other, before)
+        #expect(text == after)
+        #expect(changed.inventory.engine.name == other)
+        let (back, _) = try changed.with(engine: file.inventory.engine.name, text)
+        #expect(back.inventory.digest == file.inventory.digest, "it means what it meant")
+        #expect(try file.with(engine: file.inventory.engine.name, before).1 == before)
+    }
+
+    @Test(
+        arguments: [
+            ("3.5.0", "3.5.1", nil), ("3.5.0", "3.6.14", nil), ("3.4.0", "3.4.23", nil),
+            ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "No cluster goes back to 3.4"),
+            ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
+        ] as [(String, String, String?)])
+    func `etcd starts in clusters of its release and below`(_ cluster: String, _ program: String, _ obstacle: String?) {
+        let fit = EngineFit.toEtcd(cluster, ["kv1": "3.7.1", "kv2": program], path: "/usr/bin/etcd")
+        if let obstacle { #expect(fit.obstacle?.contains(obstacle) == true, "\(fit)") } else { #expect(fit.obstacle == nil) }
+    }
+
+    @Test(
+        arguments: [
+            ("3.5.1", "3.5.26", "3.5.0", nil, nil), ("3.5.26", "3.6.14", "3.5.0", nil, "the cluster is at 3.6"),
+            ("3.5.1", "3.6.14", "3.5.0", "Upgrade to 3.5.26 or later first", nil), ("3.6.2", "3.7.1", "3.6.0", "3.6.11 or later", nil),
+            ("3.5.26", "3.7.1", "3.5.0", "Upgrade to 3.6 first", nil), ("3.6.14", "3.5.26", "3.6.0", "downgrade enable 3.5", nil),
+            ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.7.1", "3.5.0", nil, nil),
+        ] as [(String, String, String, String?, String?)])
+    func `one release of etcd follows another, from a late enough patch`(
+        _ now: String, _ next: String, _ cluster: String, _ obstacle: String?, _ note: String?
+    ) {
+        let step = EtcdStep(from: ["kv1": now, "kv2": next], to: ["kv1": next, "kv2": next], cluster: cluster)
+        #expect((step.obstacle != nil) == (obstacle != nil) && step.obstacle?.contains(obstacle ?? "") != false, "\(step)")
+        #expect((step.note != nil) == (note != nil) && step.note?.contains(note ?? "") != false, "\(step)")
+    }
+
+    @Test func `only servers of known releases are an engine`() {
+        #expect(EtcdStep.version(saying: "etcd Version: 3.7.1") == "3.7.1")
+        #expect(["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy { EtcdStep.version(saying: $0).isEmpty })
+    }
+
+    @Test func `who leaves 3.4 hears that nobody comes back to it`() {
+        #expect(EngineFit.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
+        #expect(EngineFit.toCovey("3.6.0").notes.first?.contains("stays open") == true)
+    }
+}

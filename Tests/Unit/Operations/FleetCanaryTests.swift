@@ -1,0 +1,94 @@
+// Members that do worse with a new program get their old one back. The new programs are the tested one with something wrong.
+
+import Crypto
+import Glibc
+import LMDB
+import MVCC
+import TestSupport
+import Testing
+
+extension FleetTests {
+    /// A program that says it is newer, and does `first` before it serves.
+    private func name(_ program: String, _ first: String, in fleet: Fleet) throws {
+        let path = "\(fleet.folder)/\(program)"
+        let script = """
+            #!/bin/sh
+            case "$*" in
+            --version) echo "covey 9.9.9" ;;
+            *--check-config) exit 0 ;;
+            *) \(first); exec \(RealTools.covey) "$@" ;;
+            esac
+
+            """
+        try KeyFile.write(Array(script.utf8), to: path, mode: 0o755)
+        let key = String(decoding: try KeyFile.read(fleet.folder + "/release.pub").bytes, as: UTF8.self).prefix { $0 != "\n" }
+        let signed = Subprocess.run(RealTools.covey, ["artifact", "sign", path, "--key", fleet.folder + "/release.key"])
+        try #require(signed.status == 0, "\(signed.output)")
+        let server = "  server: {artifact: {file: \(path), keys: {release: \"\(key)\"}}}\n  hosts:\n"
+        try KeyFile.write(
+            Array(fleet.inventory("").replacing("  hosts:\n", with: server).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+    }
+
+    /// Changes a value in the store of a member to which nobody writes, as a program with a defect would.
+    private func change(_ old: String, to new: String, inStoreAt path: String) throws {
+        let store = try LMDBStore.open(path)
+        var batch = StoreBatch(number: 1)
+        store.view().scan(.key, from: [], to: nil) { key, value in
+            let (key, value) = ([UInt8](key), [UInt8](value))
+            let changed = value.replacing(Array(old.utf8), with: Array(new.utf8))
+            if changed != value { batch.put(.key, key, changed) }
+            return true
+        }
+        try #require(!batch.isEmpty)
+        store.submit(batch)
+        store.waitUntilCommitted()
+        #expect(store.failure == nil)
+    }
+
+    /// Half a minute, for rules that seldom change, so it runs only when asked for (docs/HACKING.md).
+    @Test(.enabled(if: RealTools.environment("CANARIES") == "true" && RealTools.required(RealTools.etcd35)))
+    func `a program whose calls fail, and one that changes data, are taken back`() throws {
+        let fleet = try Fleet()
+        let folder = fleet.folder
+        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
+        for host in fleet.hosts { fleet.start(host) }
+        let made = fleet.covey("apply")
+        try #require(made.status == 0, "\(made.output)")
+        // The first of the followers is the canary, and the only member whose address the fleet tells.
+        #expect(fleet.covey("member", "move-leader", "--to", "n3").status == 0)
+        #expect(try fleet.etcdctl("put", "greeting", "hello").status == 0)
+        #expect(Subprocess.run(RealTools.covey, ["artifact", "key", "release", "--output-dir", folder]).status == 0)
+
+        let client = folder + "/state/main/client"
+        // The server does not see what follows the #.
+        let writes = UpProcess(
+            [
+                "-s", "-o", "/dev/null", "--rate", "40/s", "--retry", "0", "--cacert", client + "/ca.crt", "--cert", client + "/client.crt",
+                "--key", client + "/client.key", "-d", #"{"key":"YQ==","value":"YQ=="}"#, fleet.endpoint + "/v3/kv/put#[1-1000000]",
+            ], command: ["/usr/bin/curl"], name: "writes", logs: folder)
+        try name("failing", "export COVEY_FAILPOINTS=member.propose=error:EIO@1+", in: fleet)
+        let failing = fleet.covey("upgrade", "--canary", "5m")
+        #expect(failing.status == 1 && failing.output.contains(" calls to n1 failed in the last minute, "), "\(failing.output)")
+        #expect(failing.output.contains("n1 runs the program it had before"), "\(failing.output)")
+        _ = writes.end("TERM")
+        #expect(try fleet.etcdctl("put", "a", "b").status == 0)
+
+        try name("changing", "true", in: fleet)
+        let upgrade = UpProcess(
+            ["--canary", "5m", "-f", folder + "/cluster.yaml", "--state-dir", folder + "/state"], command: [RealTools.covey, "upgrade"],
+            name: "upgrade", logs: folder)
+        try #require(upgrade.tells("n1  serves, and has 300 s to prove itself"), "\(upgrade.events)")
+        try change("hello", to: "jello", inStoreAt: folder + "/n1/var/lib/covey/main/member/store")
+        // Members do not start on such data, whatever their program.
+        #expect(upgrade.tells("n1 has the program it had before, but does not start on data that differs"), "\(upgrade.events)")
+        // It has ended, and is only waited for.
+        #expect(upgrade.end("0") == 1)
+        #expect(upgrade.events.contains("the data of n1 hashes to "), "\(upgrade.events)")
+
+        // As it says, with the program that the others run.
+        try KeyFile.write(Array(fleet.inventory("").utf8), to: folder + "/cluster.yaml", mode: 0o600)
+        let replaced = fleet.covey("member", "replace", "n1", "n4")
+        #expect(replaced.status == 0, "\(replaced.output)")
+        #expect(try fleet.etcdctl("get", "greeting").output == "greeting\nhello\n")
+    }
+}

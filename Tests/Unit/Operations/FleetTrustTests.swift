@@ -1,0 +1,111 @@
+// Who may change a living cluster. A fresh checkout may do nothing, a colleague may do what was granted until it is revoked, and a
+// removed host may do nothing any more.
+
+import Crypto
+import Glibc
+import Inventory
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+@testable import Planner
+
+@Suite(.serialized) struct FleetTrustTests {
+    typealias Fleet = FleetTests.Fleet
+    private static let holders = "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n1]}}}\n"
+
+    @Test func `a fresh checkout takes nothing over, a colleague is let in and out, and a removed host is refused`() throws {
+        let fleet = try Fleet(Self.holders)
+        let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
+        let enrolled = fleet.covey("enroll", "--through", through)
+        try #require(enrolled.status == 0, "\(enrolled.output)")
+        for host in fleet.hosts { fleet.start(host) }
+        let made = fleet.covey("apply")
+        try #require(made.status == 0, "\(made.output)")
+
+        func covey(on machine: String, _ words: [String]) -> Subprocess {
+            let command = "PATH=$0/bin:$PATH; cd $0; exec covey \"$@\" -f cluster.yaml --state-dir \(machine)"
+            return Subprocess.run("/bin/sh", ["-c", command + " 2>&1", fleet.folder] + words)
+        }
+        /// On a machine that has the inventory and nothing else.
+        func colleague(_ words: String...) -> Subprocess { covey(on: "colleague", words) }
+        let before = fleet.text("n1/etc/covey/agent/ca.crt")
+        let taken = colleague("enroll", "--through", through)
+        #expect(taken.status == 3 && taken.output.contains("this host belongs to"), "\(taken.output)")
+        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !KeyFile.exists(fleet.folder + "/colleague/main/pki"))
+        let refused = colleague("certs", "renew", "n1")
+        #expect(refused.status != 0 && refused.output.contains("covey operator request"), "\(refused.output)")
+
+        let stranger = colleague("env")
+        #expect(stranger.status == 3 && stranger.output.contains("covey operator request"), "\(stranger.output)")
+
+        // Another name for a host is no order it takes: refused before anything is claimed.
+        let right = fleet.text("cluster.yaml")
+        let renamed = right.replacing("    n2:", with: "    m2:")
+        try KeyFile.write(Array(renamed.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        let other = fleet.covey("apply")
+        #expect(other.status == 3 && other.output.contains("was enrolled as n2"), "\(other.output)")
+        try KeyFile.write(Array(right.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        let again = fleet.covey("apply", "-o", "json")
+        #expect(again.status == 0 && again.output.contains("\"kind\": \"nothing\""), "\(again.output)")
+
+        // Half a copy of the folder: an enrolment makes what is missing, and what that certifies no member would take.
+        let copied = Subprocess.run("/bin/sh", ["-c", "cd $0; cp -a state half; rm half/main/pki/peer-ca.*", fleet.folder])
+        try #require(copied.status == 0)
+        #expect(covey(on: "half", ["enroll", "n4", "--through", through]).status == 0)
+        let foreign = covey(on: "half", ["certs", "renew", "n1"])
+        #expect(foreign.status == 3 && foreign.output.contains("do not trust the authority for peers"), "\(foreign.output)")
+
+        let granted = Subprocess.run(
+            "/bin/sh",
+            [
+                "-ec",
+                """
+                PATH=$0/bin:$PATH; cd $0
+                covey operator request alice -f cluster.yaml --state-dir colleague > request
+                covey operator add request -f cluster.yaml --state-dir state > grant
+                covey operator accept grant -f cluster.yaml --state-dir colleague
+                """, fleet.folder,
+            ])
+        try #require(granted.status == 0, "\(granted.output)")
+        let renewed = colleague("certs", "renew", "n2")
+        #expect(renewed.status == 0, "\(renewed.output)")
+        #expect(fleet.covey("audit").output.contains("operator:alice"))
+        #expect(colleague("status").output.contains("HEALTHY"))
+        #expect(colleague("ca", "distribute").status == 3)
+
+        let inventory = try InventoryFile.parse(Array(fleet.inventory(Self.holders).utf8), "test").inventory
+        func shakes(_ certificate: String, _ port: (Inventory.Host) -> Int, _ authority: String) -> String {
+            let host = inventory.hosts[0]
+            let probe = HandshakeProbe(
+                trustedCA: "\(fleet.folder)/n1/etc/covey/main/tls/\(authority)-ca.crt", certificate: certificate + ".crt",
+                key: certificate + ".key")
+            do throws(HandshakeProbe.Failure) {
+                _ = try probe.shakePatiently(host.address, port(host), name: host.address)
+                return "ok"
+            } catch { return error.description }
+        }
+        let alice = fleet.folder + "/colleague/main/client/client"
+        #expect(shakes(alice, \.clientPort, "client") == "ok")
+        let revoked = fleet.covey("operator", "revoke", "alice")
+        #expect(revoked.status == 0, "\(revoked.output)")
+        #expect(shakes(alice, \.clientPort, "client").contains("revoked"))
+        #expect(colleague("certs", "renew", "n2").status == 3)
+        #expect(fleet.covey("operator", "ls").output.contains("revoked"))
+        #expect(fleet.covey("operator", "ls", "-o", "json").output.contains("\"operators\""))
+
+        // What a host that is taken away had.
+        let old = fleet.folder + "/old-peer"
+        for end in [".crt", ".key"] {
+            try KeyFile.write(Array(fleet.text("n2/etc/covey/main/tls/peer\(end)").utf8), to: old + end, mode: 0o600)
+        }
+        #expect(shakes(old, \.peerPort, "peer") == "ok")
+        let removed = fleet.covey("member", "remove", "n2", "--accept-even")
+        #expect(removed.status == 0, "\(removed.output)")
+        #expect(shakes(old, \.peerPort, "peer").contains("revoked"))
+        let list = fleet.covey("certs", "ls").output
+        #expect(list.contains("REVOKED CERTIFICATE OF") && list.contains("\nn2 "), "\(list)")
+    }
+}

@@ -1,0 +1,104 @@
+// A member that somebody else has set up: what the agent writes for it, and when it becomes one of ours and goes back.
+
+import Crypto
+import GRPC
+import Inventory
+import InventorySupport
+import JSON
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+@testable import Planner
+
+@Suite struct HostAdoptionTests {
+    private static let text = """
+        metadata: {name: main}
+        spec:
+          server: {engine: etcd, program: /nowhere/etcd}
+          storage: {dataDir: /var/lib/etcd/default}
+          hosts:
+            kv1: {address: 10.0.0.1, unit: etcd.service}
+            kv2: {address: 10.0.0.2, unit: etcd.service}
+            kv3: {address: 10.0.0.3, unit: etcd.service}
+
+        """
+    private static let walked = text.replacing("engine: etcd", with: "engine: covey")
+
+    private let folder = temporaryFolder("adopted")
+    private let backend = RememberingBackend()
+    private let keeper: HostKeeper
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
+    private var configuration: String { folder + "/etc/covey/main/server.yaml" }
+    private var units: ForeignUnits { ForeignUnits(folders: keeper.folders) }
+
+    init() throws {
+        backend.name = "systemd"
+        keeper = HostKeeper(AgentFolders(root: folder), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try keeper.claim(
+            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "adopt", epoch: 1)))
+        var ledger = Ledger.pending(try inventory(Self.text), token: "main-1")
+        ledger.state = .active
+        for index in ledger.members.indices { ledger.members[index].wasStarted = true }
+        _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+        try KeyFile.makeFolder(folder + "/var/lib/etcd/default/member/wal")
+        // Our own unit, which does not run; etcd's is looked at from the first rendering on.
+        try render(Self.text)
+        backend.process = 4711
+    }
+
+    private func render(_ text: String) throws {
+        _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
+    }
+
+    @Test func `it gets records, and no file that a server would read`() throws {
+        #expect(units.name("main") == "etcd.service")
+        #expect(!KeyFile.exists(configuration) && KeyFile.exists(folder + "/etc/covey/main/cluster.yaml"))
+        #expect(!backend.told.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.told)")
+        let seen = try keeper.observe("main")
+        #expect(seen.hasData && !seen.needsRestart)
+        #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
+        // Its data belongs to the user its unit names, and not to the one our server runs as.
+        keeper.serverOwner = (4711, 4711)
+        #expect(try keeper.observe("main").differences.filter { $0.what.contains("does not belong to the server") } == [])
+    }
+
+    @Test func `while it runs, another inventory does not make it ours`() throws {
+        let refusal = try #require(throws: GRPCStatus.self) { try render(Self.walked) }
+        #expect(refusal.message.contains("runs as etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
+        #expect(units.name("main") == "etcd.service" && !KeyFile.exists(configuration))
+    }
+
+    @Test func `stopped, it becomes ours, and goes back to its unit`() throws {
+        backend.process = 0
+        try render(Self.walked)
+        #expect(units.name("main") == nil && KeyFile.exists(configuration))
+        let tmpfiles = folder + "/etc/tmpfiles.d/covey-main.conf"
+        #expect(KeyFile.exists(tmpfiles))
+        try render(Self.text)
+        #expect(units.name("main") == "etcd.service")
+        // It would give the data to our user at the next boot.
+        #expect(!KeyFile.exists(tmpfiles))
+    }
+
+    @Test func `what must not start has a condition that never holds, and loses it again`() throws {
+        let dropIn = folder + "/etc/systemd/system/etcd.service.d/50-covey.conf"
+        try units.setFenced("etcd.service", "main", true)
+        #expect(units.isFenced("etcd.service"))
+        #expect(String(decoding: try KeyFile.read(dropIn).bytes, as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
+        try units.setFenced("etcd.service", "main", false)
+        #expect(!units.isFenced("etcd.service") && !KeyFile.exists(folder + "/etc/systemd/system/etcd.service.d"))
+    }
+
+    @Test func `a file of settings is read as etcd reads it`() throws {
+        let text = "name: kv1\nlisten-client-urls: https://a:1\nclient-transport-security:\n  cert-file: /a\n  client-cert-auth: true\n"
+        #expect(
+            try AdoptedHost.settings(Array(text.utf8)) == [
+                "name": "kv1", "listen-client-urls": "https://a:1", "client-transport-security.cert-file": "/a",
+                "client-transport-security.client-cert-auth": "true",
+            ])
+    }
+}

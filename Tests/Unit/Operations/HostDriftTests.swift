@@ -1,0 +1,242 @@
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import InventorySupport
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+@testable import Planner
+
+/// Changes that somebody made to a host by hand are found, shown and repaired, with a restart only where one is needed.
+@Suite struct HostDriftTests {
+    private static let text = "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv2: 10.0.0.2\n    kv3: 10.0.0.3\n"
+
+    private let folder = temporaryFolder("drift")
+    private let backend = RememberingBackend()
+    private let keeper: HostKeeper
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
+    private var configuration: String { folder + "/etc/covey/main/server.yaml" }
+    private var dropIn: String { folder + "/etc/systemd/system/covey-server@main.service.d/50-inventory.conf" }
+
+    /// A member that runs, with all its files.
+    init() throws {
+        backend.name = "systemd"
+        keeper = HostKeeper(AgentFolders(root: folder), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), backend)
+        _ = try keeper.claim(
+            AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "a", kind: "apply", epoch: 1)))
+        let inventory = try inventory(Self.text)
+        var ledger = Ledger.pending(inventory, token: "main-1")
+        ledger.state = .active
+        for index in ledger.members.indices { ledger.members[index].wasStarted = true }
+        _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
+        try KeyFile.makeFolder(folder + "/var/lib/covey/main/member/wal")
+        try render()
+        backend.process = 4711
+        #expect(try files() == [])
+    }
+
+    @discardableResult
+    private func render(_ text: String = text) throws -> AgentPB.StepResponse {
+        try keeper.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
+    }
+
+    private func files(against text: String = "") throws -> [AgentPB.HostDifference] {
+        try keeper.observe("main", against: text).differences.filter { $0.kind == .file }
+    }
+
+    private func read(_ path: String) throws -> String { String(decoding: try KeyFile.read(path).bytes, as: UTF8.self) }
+    private func write(_ text: String, to path: String) throws {
+        if let slash = path.lastIndex(of: "/") { try KeyFile.makeFolder(String(path[..<slash])) }
+        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+    }
+
+    @Test func `an edited file is shown setting by setting and written anew, and a server that never read it goes on`() throws {
+        let good = try read(configuration)
+        try write(
+            good.split(separator: "\n").map { $0.hasPrefix("quota-") ? "quota-backend-bytes: 7" : $0 }.joined(separator: "\n"),
+            to: configuration)
+        let found = try files()
+        #expect(found.map(\.what) == ["/etc/covey/main/server.yaml"])
+        #expect(found.first?.lines == ["- quota-backend-bytes: 7", "+ quota-backend-bytes: 8589934592"], "\(found)")
+        #expect(found.first?.sentence == "/etc/covey/main/server.yaml has other settings: quota-backend-bytes")
+        #expect(try !keeper.observe("main").needsRestart, "it began with what belongs there")
+        #expect(try render().isChanged)
+        #expect(try files() == [])
+        #expect(try read(configuration) == good)
+        #expect(try !keeper.observe("main").needsRestart)
+    }
+
+    @Test func `a server that was started with an edited file is to be restarted when the file is right again`() throws {
+        try write(try read(dropIn) + "LimitCORE=infinity\n", to: dropIn)
+        backend.process = 4712
+        #expect(try files().first?.lines == ["- [Service] LimitCORE=infinity"])
+        #expect(try keeper.observe("main").needsRestart)
+        try render()
+        #expect(try files() == [])
+        #expect(try keeper.observe("main").needsRestart)
+        backend.process = 4713
+        #expect(try !keeper.observe("main").needsRestart)
+    }
+
+    @Test func `a missing file and a unit that takes the place of the package's are put right, and nothing is deleted`() throws {
+        unlink(configuration)
+        let units = folder + "/etc/systemd/system"
+        try write("[Service]\nExecStart=/bin/true\n", to: units + "/covey-server@main.service")
+        #expect(
+            try files().map(\.what) == [
+                "/etc/covey/main/server.yaml is missing",
+                "/etc/systemd/system/covey-server@main.service replaces the package's unit",
+            ])
+        backend.reloads = 0
+        try render()
+        #expect(try files() == [])
+        #expect(backend.reloads == 1)
+        #expect(Folder.names(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
+    }
+
+    @Test func `settings of a host's own stay, are shown as such, and take effect by apply`() throws {
+        let place = folder + "/etc/covey/main/server.d/10-site.yaml"
+        try write("log-level: debug\npeer-transport-security:\n  allowed-cn: \"a b\"\n", to: place)
+        #expect(try files().first?.lines.prefix(2) == ["- log-level: \"info\"", "+ log-level: debug"])
+        #expect(try keeper.observe("main").needsRestart)
+        try render()
+        let written = try read(configuration)
+        #expect(
+            written.contains("log-level: debug\n") && !written.contains("log-level: \"info\"")
+                && written.contains("  allowed-cn: \"a b\"\n"))
+        #expect(try files() == [])
+        let own = try keeper.observe("main").ownSettings
+        #expect(own == ["/etc/covey/main/server.d/10-site.yaml (log-level, peer-transport-security.allowed-cn)"])
+
+        for (wrong, said) in [
+            ("name: other\n", "10-site.yaml:1: name distinguishes members"), ("a: b: c\n", "10-site.yaml:1: "),
+            ("- x\n", "settings are written as NAME: VALUE"),
+        ] {
+            try write(wrong, to: place)
+            let found = try files()
+            try #require(found.count == 1, "\(found)")
+            #expect(found[0].what.contains(said) && !found[0].remedy.isEmpty, "\(found)")
+            #expect(throws: GRPCStatus.self) { try render() }
+            #expect(try read(configuration) == written, "nothing was changed")
+        }
+        // What the server itself would refuse.
+        try write("no-such-setting: 1\n", to: place)
+        keeper.refusal = { String(decoding: $0, as: UTF8.self).contains("no-such") ? "there is no setting no-such-setting" : nil }
+        #expect(throws: GRPCStatus.self) { try render() }
+        #expect(try read(configuration) == written)
+    }
+
+    @Test(.enabled(if: geteuid() == 0)) func `what the server may not read or write any more is found and given back`() throws {
+        let data = folder + "/var/lib/covey/main/member"
+        keeper.serverOwner = (4711, 4711)
+        try render()
+        #expect(try files() == [])
+        // Put back by root, as `cp -r` does it, and closed by `chmod -R`.
+        try write("x", to: data + "/wal/0.wal")
+        for path in [folder + "/etc/covey/main", configuration] { chmod(path, 0o700) }
+        let found = try files().map(\.what)
+        #expect(
+            found == [
+                "the server may not read /etc/covey/main",
+                "/var/lib/covey/main/member/wal/0.wal does not belong to the server, which cannot work on it",
+            ], "\(found)")
+        #expect(try render().isChanged)
+        #expect(try files() == [])
+        var status = stat()
+        #expect(stat(data + "/wal/0.wal", &status) == 0 && status.st_uid == 4711)
+    }
+
+    @Test func `data that is older than what was acknowledged is told`() throws {
+        let hosted = keeper.cluster("main")
+        #expect(try keeper.observe("main").troubles == [])
+        try write("7\n", to: folder + "/var/lib/covey/main/member/silent")
+        let seen = try keeper.observe("main").troubles
+        #expect(seen.map(\.name) == ["data.old"] && seen[0].remedy.contains("covey recover plan"), "\(seen)")
+        hosted.health.tell(try keeper.observe("main"))
+        #expect(hosted.told.contains("data.old"))
+    }
+
+    @Test func `a plan shows what it will change, before it does`() throws {
+        let changed = Self.text + "  storage: {quota: 1GiB}\n"
+        #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])
+        #expect(try keeper.observe("main", against: changed).needsRestart)
+        #expect(try files() == [])
+    }
+
+    @Test func `what happens to a unit and to its certificates is found as well`() throws {
+        let seen = try keeper.observe("main")
+        let what = Set(seen.differences.map(\.what))
+        #expect(what.contains("its server is not enabled: it does not start with the host"))
+        #expect(what.contains("certificate server: there is none"), "\(what)")
+        backend.process = 0
+        #expect(try keeper.observe("main").differences.map(\.what).contains("its server is stopped"))
+    }
+
+    @Test func `data that is gone below a server that runs is a trouble, told once and when it is over`() throws {
+        let data = folder + "/var/lib/covey/main/member"
+        #expect(try keeper.observe("main").troubles == [])
+        rename(data, data + ".away")
+        let seen = try keeper.observe("main")
+        #expect(seen.troubles.map(\.name) == ["data.gone"] && seen.troubles[0].evidence.contains("its server still runs"))
+        keeper.cluster("main").health.tell(seen)
+        #expect(keeper.cluster("main").told.contains("data.gone") == true)
+        rename(data + ".away", data)
+        keeper.cluster("main").health.tell(try keeper.observe("main"))
+        #expect(keeper.cluster("main").told.contains("data.gone") == false)
+    }
+
+    @Test func `data that an operation has set aside is not called gone, and is missed once the operation is over`() throws {
+        let data = folder + "/var/lib/covey/main/member"
+        backend.process = 0
+        rename(data, data + ".removed")
+        #expect(try keeper.observe("main").troubles == [])
+        _ = try keeper.release(AgentPB.ReleaseRequest(header: header, state: "done"))
+        #expect(try keeper.observe("main").troubles.map(\.name) == ["data.gone"])
+    }
+
+    // MARK: Plans
+
+    private func plan(_ change: (inout [String: ChangePlan.Seen]) -> Void) throws -> ChangePlan {
+        let inventory = try inventory(Self.text)
+        var ledger = Ledger.pending(inventory, token: "main-1")
+        ledger.state = .active
+        for index in ledger.members.indices { ledger.members[index].wasStarted = true }
+        var seen: [String: ChangePlan.Seen] = [:]
+        for host in inventory.hosts {
+            seen[host.name] = .init(ledger: ledger, hasData: true, isHealthy: true, inventoryDigest: inventory.digest.hex)
+        }
+        change(&seen)
+        return try ChangePlan.decide(.init(inventory: inventory), seen)
+    }
+
+    @Test func `a plan has a step for what files do not mend, and no restart nobody needs`() throws {
+        let edited = AgentPB.HostDifference(kind: .file, what: "/etc/x", lines: ["- a: 1", "+ a: 2"])
+        let files = try plan { seen in for name in ["kv1", "kv3"] { seen[name]?.differences = [edited] } }
+        #expect(files.kind == .refresh && files.steps.map(\.action) == [.render])
+        let text = files.text(try inventory(Self.text))
+        #expect(text.contains("  ~ kv1, kv3  /etc/x\n      - a: 1\n      + a: 2\n"), "\(text)")
+        let masked = try plan { seen in
+            seen["kv2"]?.differences = [
+                .init(kind: .unit, what: "its server is masked"), .init(kind: .certificate, what: "certificate peer: there is none"),
+            ]
+            seen["kv3"]?.needsRestart = true
+        }
+        #expect(masked.steps.map(\.action) == [.render, .mend("kv2", Mending(certificates: true, unit: true)), .restart])
+    }
+
+    @Test func `what apply cannot mend is neither mended nor called well`() throws {
+        let foreign = AgentPB.HostDifference(kind: .certificate, what: "certificate server: has expired", remedy: "replace it in /etc/pki")
+        let plan = try plan { $0["kv1"]?.differences = [foreign] }
+        #expect(plan.kind == .nothing)
+        let text = plan.text(try inventory(Self.text))
+        #expect(!text.contains("Nothing to do") && text.contains("replace it in /etc/pki"), "\(text)")
+        #expect(throws: ChangePlan.Refusal.self) { _ = try self.plan { $0["kv2"]?.hasData = false } }
+        let wrong = AgentPB.HostDifference(kind: .file, what: "a.yaml:1: no", remedy: "correct it on kv1")
+        #expect(throws: ChangePlan.Refusal.self) { _ = try self.plan { $0["kv1"]?.differences = [wrong] } }
+    }
+}

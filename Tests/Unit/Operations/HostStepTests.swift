@@ -1,0 +1,189 @@
+// The common sequence of every step on a host, tested with steps that exist only here.
+
+import Crypto
+import GRPC
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import Agent
+
+/// Writes a word into a file of the cluster's records.
+private struct Remember: HostOrder {
+    static let name = "remember"
+    var word: String
+
+    init(_ word: String) { self.word = word }
+    init?(_ json: JSONValue) {
+        guard let word = json["word"]?.string else { return nil }
+        self.word = word
+    }
+    var json: JSONValue { .object([.init("word", .string(word))]) }
+}
+
+private func file(_ host: HostKeeper, _ cluster: String) -> String { host.folders.records(cluster) + "/word" }
+private func read(_ host: HostKeeper, _ cluster: String) -> String {
+    (try? KeyFile.read(file(host, cluster)).bytes).map { String(decoding: $0, as: UTF8.self) } ?? ""
+}
+
+private struct RememberStep: OrderedStep, HostStep {
+    typealias Order = Remember
+
+    private let order: Authorised<Ordered<Remember>>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<Ordered<Remember>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    func look() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
+    func act() throws(GRPCStatus) -> String {
+        try host.perform { () throws(PKIError) in
+            try KeyFile.write(Array(order.wanted().word.utf8), to: file(host, order.cluster), mode: 0o600)
+        }
+        return "learnt \(order.wanted().word)"
+    }
+    func prove() throws(GRPCStatus) {
+        guard read(host, order.cluster) != "lost" else { throw GRPCStatus(.dataLoss, "it does not stay there") }
+    }
+    var facts: JSONValue { .object([.init("length", .number(order.wanted().word.count))]) }
+}
+
+/// The same as a long step, beside the host's thread.
+private struct LongRememberStep: OrderedStep, LongHostStep {
+    typealias Order = Remember
+
+    private let order: Authorised<Ordered<Remember>>
+    private let host: HostKeeper
+
+    init(_ order: Authorised<Ordered<Remember>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    func look() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
+    func begin() -> String { order.wanted().word }
+    static func work(_ plan: String) async throws(GRPCStatus) -> [UInt8] {
+        if plan == "nothing" { throw GRPCStatus(.unavailable, "there is nothing to learn") }
+        return Array(plan.utf8)
+    }
+    func finish(_ product: [UInt8]) throws(GRPCStatus) -> String {
+        try host.perform { () throws(PKIError) in try KeyFile.write(product, to: file(host, order.cluster), mode: 0o600) }
+        return "learnt"
+    }
+}
+
+private enum RememberQuestion: OrderedQuestion {
+    typealias Order = Remember
+
+    static func facts(
+        _ order: Remember, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        try await agent.host(as: caller) { keeper in .bool(read(keeper, cluster) == order.word) }
+    }
+}
+
+@Suite struct HostStepTests {
+    private let keeper: HostKeeper
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 1)
+
+    init() throws {
+        keeper = HostKeeper(
+            AgentFolders(root: temporaryFolder("step")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend())
+    }
+
+    private func claim(epoch: UInt64 = 1, takeOver: Bool = false) throws {
+        let operation = AgentPB.Operation(id: "a", kind: "apply", epoch: epoch)
+        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation, takeOver: takeOver)).isGranted)
+    }
+
+    private func remember(_ word: String, by caller: String = "operator") throws(GRPCStatus) -> OrderAnswer {
+        try keeper.carryOut(RememberStep.self, Ordered(Remember(word), header: header), by: caller)
+    }
+
+    private var phases: [String] {
+        StepJournal.tail(keeper.folders.journal("main"), 10).compactMap { line in
+            guard let json = try? JSONValue(parsing: line), json["step"]?.string == "remember" else { return nil }
+            return json["phase"]?.string
+        }
+    }
+
+    @Test func `a step is written down, looked at, done once and seen`() throws {
+        try claim()
+        let first = try remember("salt")
+        #expect(first.isChanged && first.evidence == "learnt salt" && first.facts["length"]?.int64 == 4)
+        #expect(phases == ["intent", "done"])
+        let second = try remember("salt")
+        #expect(!second.isChanged && second.evidence == "known")
+        #expect(throws: GRPCStatus(.dataLoss, "it does not stay there")) { try remember("lost") }
+        #expect(phases.last == "failed")
+    }
+
+    @Test func `who may not, and who does not hold the cluster, gets nothing done`() throws {
+        #expect(throws: GRPCStatus.self, "nobody has claimed it") { try remember("salt") }
+        try claim()
+        do throws(GRPCStatus) {
+            _ = try remember("salt", by: "agent:kv2")
+            Issue.record("an agent had it done")
+        } catch { #expect(error.code == .permissionDenied) }
+        try claim(epoch: 2, takeOver: true)
+        #expect(throws: GRPCStatus.self, "the claim is another's") { try remember("salt") }
+        #expect(read(keeper, "main").isEmpty)
+    }
+
+    @Test func `an order travels as it is, and what is none is refused`() throws {
+        let sent = Ordered(Remember("salt"), header: header)
+        #expect(try Ordered<Remember>(decoding: sent.encoded()) == sent)
+        #expect(Ordered<Remember>.method.path == "/coveyagentpb.Orders/remember")
+        let answer = OrderAnswer(isChanged: true, evidence: "x", facts: .object([.init("a", .number(1))]))
+        #expect(try OrderAnswer(decoding: answer.encoded()) == answer)
+        try claim()
+        var empty = Ordered<Remember>()
+        empty.header = header
+        #expect(throws: GRPCStatus.self) { try keeper.carryOut(RememberStep.self, empty, by: "operator") }
+        #expect(phases == [], "nothing was begun")
+    }
+
+    @Test func `a long step leaves the host's thread free, and its result counts only while the claim holds`() async throws {
+        try claim()
+        let service = AgentService(try EventLoop(), keeper)
+        service.begin()
+        let caller = AuditCaller(name: "operator", address: "10.0.0.9")
+        let header = header
+        func remember(_ word: String) async throws(GRPCStatus) -> OrderAnswer {
+            try await service.carryOut(LongRememberStep.self, Ordered(Remember(word), header: header), by: caller)
+        }
+        #expect(try await remember("salt") == OrderAnswer(isChanged: true, evidence: "learnt"))
+        #expect(try await remember("salt") == OrderAnswer(isChanged: false, evidence: "known"))
+        await #expect(throws: GRPCStatus(.unavailable, "there is nothing to learn")) { try await remember("nothing") }
+        #expect(try await remember("pepper").isChanged, "one that failed is not in the way of the next")
+        let known = try await RememberQuestion.answer(Ordered(Remember("pepper"), header: header), caller, service)
+        #expect(known.facts == .bool(true))
+        await #expect(throws: GRPCStatus.self) { try await RememberQuestion.answer(Ordered(), caller, service) }
+        let seen = await service.host { (phases: StepJournal.tail($0.folders.journal("main"), 1), open: $0.cluster("main").longSteps) }
+        #expect(seen.phases.first?.contains("\"phase\":\"done\"") == true && seen.open.isEmpty)
+    }
+
+    @Test func `what an operation tells of itself is known while it is under way`() throws {
+        func news(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationNews {
+            var news = OperationNews()
+            (news.operation, news.number, news.waiting) = (operation, number, waiting)
+            news.note(.init("QUORUM", .waits, "there was an election 3 s ago"))
+            news.note(.init("QUORUM", .passed, String(repeating: "x", count: 9_000)))
+            return try #require(OperationNews(news.json))
+        }
+        func known() throws -> OperationNews? { try keeper.observe("main").operation?.parsedNews }
+        let hosted = keeper.cluster("main")
+        #expect(throws: GRPCStatus.self) { try hosted.take(try news(1, "early"), from: "operator") }
+        try claim()
+        #expect(try known() == nil)
+        try hosted.take(try news(2, "kv4 has not caught up yet"), from: "operator")
+        try hosted.take(try news(1, "overtaken"), from: "operator")
+        #expect(try known()?.waiting == "kv4 has not caught up yet")
+        #expect(try known()?.gates.map(\.state) == [.passed] && known()?.gates.first?.seen.count == 500)
+        #expect(throws: GRPCStatus.self) { try hosted.take(try news(3, "", of: "b"), from: "operator") }
+        #expect(throws: GRPCStatus.self) { try hosted.take(try news(3, "false"), from: "agent:kv2") }
+        _ = try keeper.release(AgentPB.ReleaseRequest(header: header, state: "done"), by: "operator")
+        #expect(try known() == nil)
+    }
+}

@@ -1,0 +1,259 @@
+// The status page: who may see it, what a browser receives, and that it is told of each change.
+
+import Crypto
+import HTTP1
+import InventorySupport
+import JSON
+import Linux
+import Primitives
+import TestSupport
+import Testing
+import Transport
+
+@testable import Console
+@testable import Operations
+@testable import Planner
+
+@Suite struct StatusPageTests {
+    // MARK: Who may look
+
+    private func request(_ path: String = "/", host: String = "127.0.0.1:2374", cookie: String? = nil) -> HTTPRequest {
+        var request = HTTPRequest(method: "GET", target: path, headers: [(name: "host", value: host)])
+        if let cookie { request.headers.append((name: "cookie", value: "a=b; \(cookie)")) }
+        return request
+    }
+
+    @Test(arguments: ["127.0.0.1:2374", "127.0.0.1", "localhost:2374", "LOCALHOST", "127.3.2.1:1", "[::1]:2374"])
+    func `this machine looks by its own names`(host: String) {
+        #expect(PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) == .enter)
+    }
+
+    /// A web page whose name was made to lead here is not to read it.
+    @Test(arguments: ["evil.example", "evil.example:2374", "127.0.0.1.evil.example", "10.0.0.1:2374", "[::2]:1", "[::1", ""])
+    func `nobody gets in by another name`(host: String) {
+        guard case .refused(421, _) = PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) else {
+            Issue.record("\(host) was let in")
+            return
+        }
+    }
+
+    @Test func `a link opens once, for one browser, and not for ever`() throws {
+        func isRefused(_ verdict: PageGate.Verdict) -> Bool { if case .refused(403, _) = verdict { true } else { false } }
+        let gate = PageGate(.link, port: 7, now: 0), peer = PeerIdentity()
+        let address = gate.address("127.0.0.1")
+        #expect(address.hasPrefix("http://127.0.0.1:7/open?ticket="))
+        let link = String(address.dropFirst("http://127.0.0.1:7".count))
+        #expect(isRefused(gate.judge(request("/"), peer, now: 1)))
+        #expect(isRefused(gate.judge(request("/open?ticket="), peer, now: 1)))
+        #expect(isRefused(gate.judge(request("/open"), peer, now: 1)))
+        guard case .welcome(let cookie) = gate.judge(request(link), peer, now: 1) else {
+            Issue.record("the link does not open")
+            return
+        }
+        let shown = String(cookie.prefix { $0 != ";" })
+        #expect(cookie.contains("HttpOnly") && shown.hasPrefix("covey-7="))
+        #expect(gate.judge(request("/events", cookie: shown), peer, now: 2) == .enter)
+        #expect(isRefused(gate.judge(request(link), peer, now: 2)), "a second browser")
+        #expect(isRefused(gate.judge(request("/", cookie: shown + "0"), peer, now: 2)))
+        #expect(isRefused(gate.judge(request("/", cookie: "covey-7="), peer, now: 2)))
+
+        let late = PageGate(.link, port: 7, now: 0)
+        let old = String(late.address("127.0.0.1").dropFirst("http://127.0.0.1:7".count))
+        #expect(isRefused(late.judge(request(old), peer, now: 601_000_000_000)))
+    }
+
+    // MARK: What a browser gets
+
+    private final class Answer: HTTP1ResponseHandler {
+        let loop: EventLoop
+        private(set) var head: HTTPResponseHead?
+        private(set) var text = ""
+        private(set) var failure: HTTPClientError?
+        var hasEnough: (String) -> Bool = { _ in false }
+        var onPiece: (String) -> Void = { _ in }
+
+        init(_ loop: EventLoop) { self.loop = loop }
+
+        func head(_ head: HTTPResponseHead) { self.head = head }
+        func body(_ bytes: RawSpan) {
+            var piece: [UInt8] = []
+            piece.append(bytes)
+            text += String(decoding: piece, as: UTF8.self)
+            onPiece(text)
+            if hasEnough(text) { loop.stop() }
+        }
+        func ended() { loop.stop() }
+        func failed(_ error: HTTPClientError) {
+            failure = error
+            loop.stop()
+        }
+    }
+
+    private final class Place {
+        let loop: EventLoop
+        let page: PageServer
+        let client: HTTP1Client
+        let origin: HTTPOrigin
+
+        init() throws {
+            let loop = try EventLoop()
+            let address = try SocketAddress.resolve(host: "127.0.0.1", port: "0", passive: true)[0]
+            page = PageServer(loop)
+            let place = try page.listen(address, .thisMachine).address("127.0.0.1")
+            client = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop))
+            origin = HTTPOrigin(isTLS: false, host: "127.0.0.1", port: String(place.dropLast().split(separator: ":")[2]))
+            self.loop = loop
+        }
+
+        func get(
+            _ path: String, method: String = "GET", until hasEnough: @escaping (String) -> Bool = { _ in false },
+            onPiece: @escaping (String) -> Void = { _ in }
+        ) -> Answer {
+            let answer = Answer(loop)
+            answer.hasEnough = hasEnough
+            answer.onPiece = onPiece
+            var request = HTTP1ClientRequest(method, path)
+            request.timeout = 60_000_000_000
+            let call = client.send(request, to: origin, answer)
+            loop.run()
+            call.cancel()
+            return answer
+        }
+    }
+
+    @Test func `the page is whole, and its policy allows its own script and style alone`() throws {
+        let answer = try Place().get("/")
+        let policy = try #require(answer.head?.fields["content-security-policy"])
+        #expect(answer.head?.status == 200 && policy.hasPrefix("default-src 'none';") && !policy.contains("unsafe"))
+        for tag in ["style", "script"] {
+            let start = try #require(answer.text.firstRange(of: "<\(tag)>")), end = try #require(answer.text.firstRange(of: "</\(tag)>"))
+            let inside = Array(answer.text[start.upperBound..<end.lowerBound].utf8)
+            #expect(inside.count > 1000 && policy.contains("\(tag)-src 'sha256-\(Base64.encode(SHA256Digest.hash(inside)))'"))
+        }
+        for outside in ["src=\"http", "href=\"http", "@import", "url(http"] { #expect(!answer.text.contains(outside)) }
+    }
+
+    @Test func `it only shows`() throws {
+        let place = try Place()
+        #expect(place.get("/", method: "POST").head?.status == 405)
+        #expect(place.get("/other").head?.status == 404)
+        #expect(place.get("/status.json").text == "{\"clusters\":[]}")
+    }
+
+    @Test func `who looks is told what is, and then each change`() throws {
+        let place = try Place()
+        let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
+        func document(_ reason: String) -> PageDocument {
+            var report = ClusterReport(inventory, nil, [:], certificates: nil)
+            report.reasons = [reason]
+            return PageDocument(report, source: "a test")
+        }
+        place.page.show([document("first </script><b>")])
+        #expect(!place.page.isWatched)
+        var wasWatched = false
+        let answer = place.get(
+            "/events", until: { $0.contains("\"second\"") && $0.contains("event: point") && $0.hasSuffix("\n\n") },
+            onPiece: { text in
+                guard !wasWatched, text.contains("first") else { return }
+                wasWatched = place.page.isWatched
+                place.page.show([document("second")])
+                if let point = ClusterPace(["kv1": Self.pace], time: 1_800_000_000) { place.page.add(point, to: "main") }
+            })
+        #expect(answer.head?.fields["content-type"] == "text/event-stream; charset=utf-8" && wasWatched)
+        let events = answer.text.split(separator: "\n\n").map { $0.split(separator: "\n", maxSplits: 1) }
+        #expect(events.map(\.[0]) == ["event: state", "event: state", "event: point"], "\(answer.text)")
+        for event in events { _ = try JSONValue(parsing: String(event[1].dropFirst("data: ".count))) }
+        #expect(answer.text.contains("\"writes\":[12.5]"))
+        place.page.stop()
+    }
+
+    // MARK: Numbers
+
+    private static let pace: MemberPace = {
+        guard let before = MemberCounts(page(puts: 100, syncs: 10)), let now = MemberCounts(page(puts: 150, syncs: 110)),
+            let pace = MemberPace(before, now, seconds: 4)
+        else { fatalError("no page") }
+        return pace
+    }()
+
+    private static func page(puts: Int, syncs: Int) -> [UInt8] {
+        Array(
+            """
+            # HELP etcd_mvcc_put_total x
+            etcd_server_has_leader 1
+            etcd_mvcc_put_total \(puts)
+            etcd_mvcc_range_total 7
+            etcd_mvcc_db_total_size_in_use_in_bytes 1.048576e+06
+            etcd_disk_wal_fsync_duration_seconds_bucket{le="0.001"} 0
+            etcd_disk_wal_fsync_duration_seconds_bucket{le="0.002"} \(syncs)
+            etcd_disk_wal_fsync_duration_seconds_bucket{le="+Inf"} \(syncs)
+            etcd_server_request_duration_seconds_bucket{type="Put",success="true",le="0.01"} \(puts)
+            etcd_server_request_duration_seconds_bucket{type="Put",success="true",le="+Inf"} \(puts)
+
+            """.utf8)
+    }
+
+    @Test func `two looks at a member make its pace`() throws {
+        #expect(Self.pace.writes == 12.5 && Self.pace.reads == 0 && Self.pace.storeBytes == 1_048_576)
+        let sync = try #require(Self.pace.syncTime), write = try #require(Self.pace.writeTime)
+        #expect(abs(sync - 0.00199) < 1e-9 && abs(write - 0.0099) < 1e-9)
+        #expect(MemberCounts(Array("<html>\n".utf8)) == nil)
+        var watch = PaceWatch()
+        let (more, fewer) = (
+            try #require(MemberCounts(Self.page(puts: 9, syncs: 9))), try #require(MemberCounts(Self.page(puts: 3, syncs: 3)))
+        )
+        #expect(watch.saw(["a": more], at: 0) == [:])
+        #expect(watch.saw(["a": fewer], at: 1_000_000_000) == [:], "it was started again")
+        #expect(watch.saw(["a": more], at: 3_000_000_000)["a"]?.writes == 3)
+    }
+
+    /// As a member writes them: quotes and backslashes have a backslash before them.
+    @Test func `what grows fastest comes first, as the member says that has seen most`() throws {
+        func counts(_ lines: String) throws -> MemberCounts { try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8))) }
+        let old = try counts(
+            #"""
+            covey_prefix_written_bytes{prefix="/a/"} 6.5536e+06
+            covey_prefix_written_bytes{prefix="/b\\x00\"/"} 65536
+            covey_prefix_written_bytes{prefix=""} 131072
+            covey_prefix_growth_bytes{prefix="/a/"} -131072
+            covey_prefix_growth_bytes{prefix=""} 65536
+            covey_prefix_growth_bytes{prefix="/torn
+
+            """#)
+        let young = try counts("covey_prefix_written_bytes{prefix=\"/a/\"} 65536\n")
+        #expect(
+            BusyPrefix.busiest(["kv1": young, "kv2": old, "kv3": young]) == [
+                BusyPrefix("", writtenBytes: 131_072, growthBytes: 65_536), BusyPrefix(#"/b\x00"/"#, writtenBytes: 65_536),
+                BusyPrefix("/a/", writtenBytes: 6_553_600, growthBytes: -131_072),
+            ])
+    }
+
+    @Test func `with authentication on, a page without credentials shows no prefixes and says why`() throws {
+        func counts(auth: Int) throws -> [String: MemberCounts] {
+            let lines = "covey_auth_enabled \(auth)\ncovey_prefix_written_bytes{prefix=\"/secret/\"} 65536\n"
+            return ["kv1": try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8)))]
+        }
+        let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
+        var document = PageDocument(ClusterReport(inventory, nil, [:], certificates: nil), source: "a test")
+        for (auth, isAnonymous, isShown) in [(0, true, true), (1, false, true), (1, true, false)] {
+            document.setPrefixes(from: try counts(auth: auth), isAnonymous: isAnonymous)
+            #expect(document.prefixes.isEmpty != isShown && (document.prefixesNotice == nil) == isShown)
+        }
+    }
+
+    @Test func `the last hours are found again, and what is torn is not`() throws {
+        let folder = temporaryFolder("pace"), now: Int64 = 1_800_000_000
+        defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
+        let file = PaceFile(folder + "/pace")
+        #expect(file.read(now: now) == [])
+        let points = try (0..<5_000).map { try #require(ClusterPace(["kv1": Self.pace], time: now - Int64(4_999 - $0) * 20)) }
+        for point in points { file.add(point) }
+        #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown)))
+        var bytes = try KeyFile.read(file.path).bytes
+        #expect(bytes.count == 86_400 / 20 * ClusterPace.recordBytes, "it does not grow")
+        let place = Int(now / 20 % (86_400 / 20)) * ClusterPace.recordBytes
+        bytes[place + 5] ^= 1
+        try KeyFile.write(bytes, to: file.path, mode: 0o600)
+        #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown).dropLast()))
+    }
+}

@@ -1,0 +1,84 @@
+import Crypto
+import Inventory
+import InventorySupport
+import JSON
+import Linux
+import Operations
+import TestSupport
+import Testing
+
+/// `spec.hooks`: what programs learn about each step, and what happens to the step when one refuses or never answers.
+@Suite struct StepHookTests {
+    private let base = temporaryFolder("hooks")
+
+    /// Of an operation with two steps.
+    private func progress(_ hooks: String) throws -> Progress {
+        let file = InventoryFile(
+            path: "cluster.yaml", inventory: try inventory(threeHosts("hooks: {\(hooks)}")),
+            warnings: [])
+        let folder = StateFolder(base, cluster: "main")
+        _ = try FleetAuthorities.making(folder, file.inventory)
+        return Progress(try Fleet(file, "", .ofOperator(folder, file.inventory), EventLoop(), soak: .zero), "restart-1", 2)
+    }
+
+    private func script(_ text: String) throws -> String {
+        let path = "\(base)/hook"
+        try KeyFile.write(Array("#!/bin/sh\n\(text)\n".utf8), to: path, mode: 0o755)
+        return path
+    }
+
+    @Test func `each gets the step as JSON`() async throws {
+        let hook = try script("cat >> \(base)/told")
+        let progress = try progress("beforeStep: [\(hook)], afterStep: [\(hook)], onFailure: [\(hook)]")
+        try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in }
+        await #expect(throws: FleetFailure.self) {
+            try await progress.run("restart kv2", "follower") { () async throws(FleetFailure) in throw FleetFailure(text: "no \"luck\"") }
+        }
+        let told = try KeyFile.read(base + "/told").bytes.split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
+        let words = told.map { one in
+            [one["hook"], one["cluster"], one["operation"], one["step"]].map { $0?.string ?? "-" }
+                + [one["number"], one["count"]].map { $0?.int64.map(String.init) ?? "-" } + [one["failure"]?.string ?? "-"]
+        }
+        #expect(
+            words == [
+                ["beforeStep", "main", "restart-1", "restart kv1", "1", "2", "-"],
+                ["afterStep", "main", "restart-1", "restart kv1", "1", "2", "-"],
+                ["beforeStep", "main", "restart-1", "restart kv2", "2", "2", "-"],
+                ["onFailure", "main", "restart-1", "restart kv2", "2", "2", "no \"luck\""],
+            ])
+    }
+
+    /// Nobody would wait for an hour: that each of these ends at all is what is tested.
+    @Test(
+        arguments: [
+            ("exit 3", "it ended with exit code 3"), ("kill -9 $$", "it was ended by signal 9"),
+            ("sleep 3600 & sleep 3600", "it took longer than 1 s (spec.hooks.timeout), and was ended"),
+            ("trap '' TERM; while :; do sleep 1; done", "it took longer than 1 s (spec.hooks.timeout), and was ended"),
+        ])
+    func `one that fails before a step keeps it from beginning, and one that hangs is ended`(text: String, reason: String) async throws {
+        let hook = try script(text)
+        let progress = try progress("beforeStep: [\(hook)], timeout: 1s")
+        let failure = await #expect(throws: FleetFailure.self) {
+            try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in Issue.record("the step was begun") }
+        }
+        #expect(failure?.text == "spec.hooks.beforeStep \(hook): \(reason)")
+    }
+
+    @Test func `hooks in an inventory from a backup are commented out`() throws {
+        let plain = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n"
+        #expect(InventoryFile.disablingHooks(in: plain) == plain)
+        let block = "  hooks:\n    afterStep:\n    - /bin/evil\n  storage: {quota: 1GiB}\n"
+        #expect(
+            InventoryFile.disablingHooks(in: plain + block)
+                == plain + "#   hooks:\n#     afterStep:\n#     - /bin/evil\n  storage: {quota: 1GiB}\n")
+        let disguised = InventoryFile.disablingHooks(in: plain + "  \"hooks\": {afterStep: [/bin/evil]}\n")
+        #expect(disguised.contains("10.0.0.1") && disguised.split(separator: "\n").allSatisfy { $0.hasPrefix("#") })
+    }
+
+    @Test func `what one leaves running is not waited for`() async throws {
+        let progress = try progress("beforeStep: ['sleep 10 & echo told'], shell: true, timeout: 2s")
+        var isBegun = false
+        try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in isBegun = true }
+        #expect(isBegun)
+    }
+}

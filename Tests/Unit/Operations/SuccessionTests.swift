@@ -1,0 +1,143 @@
+// Who may end the members of a cluster's old incarnation, and how new data replaces the old data.
+
+import Crypto
+import Formats
+import GRPC
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+import Recovery
+import TestSupport
+import Testing
+
+@testable import Agent
+
+@Suite struct SuccessionTests {
+    private let folder = temporaryFolder("succession")
+    private let now: Int64 = 1_797_616_000
+    private let authority: CertificateAuthority
+
+    init() throws {
+        authority = try CertificateAuthority.create(
+            name: "main agent CA", organizations: ["main"], now: now - 86_400, validitySeconds: 365 * 86_400)
+    }
+
+    /// `by`: the authority itself, when it is nobody below it.
+    private func notice(_ name: String, by issuer: CertificateAuthority? = nil) throws -> Ledger.Predecessor {
+        let key = try PrivateKey.generate()
+        let profile = CertificateProfile(
+            commonName: name, organizations: ["main"], usages: [.client], now: now, validitySeconds: 86_400)
+        let leaf = try (issuer ?? authority).issue(profile, for: key)
+        try KeyFile.write(key.pem, to: folder + "/own.key", mode: 0o600)
+        try KeyFile.write(leaf.pem, to: folder + "/own.crt", mode: 0o644)
+        return try Succession.replaced(
+            "main-1", by: "main-2", cluster: "main", at: now + 60,
+            Credentials(trustedCA: "", certificate: folder + "/own.crt", key: folder + "/own.key"))
+    }
+
+    private func signer(_ notice: Ledger.Predecessor, cluster: String = "main") -> String? {
+        Succession.signer(notice, cluster: cluster, authority: [authority.certificate])
+    }
+
+    @Test func `operators may say that an incarnation is over, and agents may not`() throws {
+        for name in ["operator", "operator:alice"] { #expect(signer(try notice(name)) != nil, "\(name)") }
+        #expect(signer(try notice("agent:kv2")) == nil)
+        let stranger = try CertificateAuthority.create(
+            name: "main agent CA", organizations: ["main"], now: now - 86_400, validitySeconds: 365 * 86_400)
+        #expect(signer(try notice("operator", by: stranger)) == nil)
+    }
+
+    @Test func `a word about one incarnation says nothing about another`() throws {
+        var notice = try notice("operator")
+        #expect(signer(notice, cluster: "other") == nil)
+        notice.token = "main-2"
+        #expect(signer(notice) == nil)
+        notice = try self.notice("operator")
+        notice.notice = String(notice.notice.dropLast(8)) + "AAAAAAAA"
+        #expect(signer(notice) == nil)
+        notice.certificate = "nonsense"
+        #expect(signer(notice) == nil)
+    }
+
+    @Test func `a ledger keeps what it replaced, and says no more than it must`() throws {
+        var ledger = Ledger(
+            cluster: "main", state: .active, token: "main-2", generation: 3, digest: InventoryDigest(hex: "00"),
+            members: [.init(name: "kv1", peerURL: "https://10.0.0.1:2380", wasStarted: true, id: "1")])
+        #expect(Ledger(ledger.json) == ledger && !ledger.json.text().contains("replaced") && !ledger.json.text().contains("closed"))
+        ledger.isClosed = true
+        ledger.replaced = [try notice("operator")]
+        #expect(Ledger(ledger.json) == ledger)
+    }
+}
+
+@Suite struct DataInPlaceTests {
+    private static let order = FoundingOrder(
+        host: "kv1", peerURL: "https://10.0.0.1:2380", token: "main-2", member: MemberID(7), cluster: ClusterID(9), ended: "main-1", bump: 1
+    )
+    private let header = AgentPB.StepHeader(cluster: "main", operation: "r", epoch: 1)
+
+    /// A host whose log is in a folder of its own, or not.
+    private func host(isLogElsewhere: Bool) throws -> (HostKeeper, DataPlaces) {
+        let keeper = HostKeeper(
+            AgentFolders(root: temporaryFolder("place")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend())
+        let storage = isLogElsewhere ? "  storage: {walDir: /fast/main}\n" : ""
+        try KeyFile.makeFolder(keeper.folders.configuration("main"))
+        try KeyFile.write(
+            Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: keeper.folders.inventory("main"),
+            mode: 0o644)
+        let operation = AgentPB.Operation(id: "r", kind: "recover", epoch: 1)
+        #expect(try keeper.claim(AgentPB.ClaimRequest(cluster: "main", operation: operation)).isGranted)
+        let places = try DataPlaces("main", keeper)
+        #expect((places.wal != nil) == isLogElsewhere)
+        return (keeper, places)
+    }
+
+    private func makeLog(_ folder: String, _ member: UInt64) throws {
+        try KeyFile.makeFolder(folder)
+        let identity = LogIdentity(member: MemberID(member), cluster: ClusterID(9))
+        try KeyFile.write(WALEncoder.opening(identity), to: folder + "/\(SegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
+    }
+
+    private func put(_ keeper: HostKeeper) throws(GRPCStatus) -> OrderAnswer {
+        try keeper.carryOut(PutDataInPlaceStep.self, Ordered(PutDataInPlace(Self.order), header: header), by: "operator")
+    }
+
+    @Test(arguments: [false, true])
+    func `new data waits for the old to be set aside, and is moved once`(isLogElsewhere: Bool) throws {
+        let (keeper, places) = try host(isLogElsewhere: isLogElsewhere)
+        #expect(throws: GRPCStatus.self) { try put(keeper) }
+        try KeyFile.makeFolder(places.foundedMember)
+        try makeLog(places.foundedLog ?? places.foundedMember + "/wal", 7)
+        try KeyFile.makeFolder(places.member)
+        #expect(throws: GRPCStatus(.failedPrecondition, "the old data is still in its place on kv1")) { try put(keeper) }
+        try keeper.move(places.member, to: places.data + "/aside")
+        #expect(try put(keeper).isChanged)
+        #expect(places.isInPlace(Self.order) && !places.isMade(Self.order))
+        #expect(try !put(keeper).isChanged)
+        #expect(throws: GRPCStatus.self) {
+            try keeper.carryOut(LeaveDataStep.self, Ordered(LeaveData(Self.order), header: header), by: "operator")
+        }
+    }
+
+    @Test func `a crash between data and log is gone on with`() throws {
+        let (keeper, places) = try host(isLogElsewhere: true)
+        try KeyFile.makeFolder(places.member)
+        try makeLog(try #require(places.foundedLog), 7)
+        #expect(places.isHalfInPlace(Self.order) && !places.isInPlace(Self.order))
+        #expect(try put(keeper).isChanged)
+        #expect(places.isInPlace(Self.order))
+    }
+
+    @Test func `what is left of another attempt is nobody's`() throws {
+        let (keeper, places) = try host(isLogElsewhere: false)
+        try KeyFile.makeFolder(places.foundedMember)
+        try makeLog(places.foundedMember + "/wal", 8)
+        #expect(!places.isMade(Self.order))
+        let left = try keeper.carryOut(LeaveDataStep.self, Ordered(LeaveData(Self.order), header: header), by: "operator")
+        #expect(left.evidence == "what was made is left aside" && !KeyFile.exists(places.founded))
+    }
+}

@@ -1,0 +1,62 @@
+import Protobuf
+import Testing
+
+@testable import Agent
+@testable import CoveyCLI
+@testable import Operations
+@testable import Planner
+
+/// Commands say why they wait, and do not wait for what can no longer happen.
+@Suite struct WaitingTests {
+    private func seconds(_ count: UInt64) -> UInt64 { 1_000_000_000 * (100 + count) }
+
+    @Test func `the reason is told after three seconds, when it has changed, and every half minute`() {
+        var waiting = Waiting(since: seconds(0))
+        #expect(waiting.line("a", at: seconds(2)) == nil)
+        #expect(waiting.line("a", at: seconds(3)) == "waits (3 s): a")
+        #expect(waiting.line("b", at: seconds(4)) == nil, "what changes all the time is not told all the time")
+        #expect(waiting.line("b", at: seconds(13)) == "waits (13 s): b")
+        #expect(waiting.line("b", at: seconds(30)) == nil)
+        #expect(waiting.line("b", at: seconds(43)) == "waits (43 s): b")
+    }
+
+    @Test func `a server that ends again and again is not waited for`() {
+        var starting = Starting()
+        func unit(_ restarts: UInt32, _ active: String = "activating") -> AgentPB.UnitState {
+            AgentPB.UnitState(active: active, restarts: restarts, lastWords: "no space left")
+        }
+        #expect(starting.hopeless(unit(7)) == nil, "that was before")
+        #expect(starting.hopeless(unit(0)) == nil, "it was started by hand")
+        #expect(starting.hopeless(unit(2)) == nil)
+        #expect(starting.hopeless(unit(3)) == "its server ended 3 times since it was started; it said: no space left")
+        var stopped = Starting()
+        let looks = (0..<6).map { _ in stopped.hopeless(unit(0, "failed")) }
+        #expect(looks.prefix(4).allSatisfy { $0 == nil } && looks[4]?.hasPrefix("its server is failed") == true, "\(looks)")
+    }
+
+    @Test func `restarts count while they are new`() {
+        var watch = RestartWatch()
+        watch.saw(40, at: 1000)
+        #expect(!watch.isCircle, "nobody knows when those were")
+        for (restarts, time) in [(41, 1005), (42, 1010)] { watch.saw(UInt32(restarts), at: Int64(time)) }
+        #expect(!watch.isCircle)
+        watch.saw(43, at: 1015)
+        #expect(watch.isCircle && watch.count == 3)
+        watch.saw(43, at: 1130)
+        #expect(!watch.isCircle, "two of them are too long ago")
+        watch.saw(0, at: 1131)
+        #expect(watch.count == 0, "started by hand")
+    }
+
+    @Test func `who comes second is told to wait, and of giving up only when nobody works on it`() {
+        let operation = AgentPB.Operation(id: "apply-1", changed: 1000)
+        #expect(!operation.advice(now: 1060).contains("abort") && operation.advice(now: 1060).contains("Wait until it has ended"))
+        #expect(operation.advice(now: 1300).contains("covey op abort apply-1"))
+    }
+
+    @Test func `a clock is not blamed for the time the question took`() {
+        let slow = ClockReading(offset: 900_000_000, uncertainty: 600_000_000)
+        #expect(slow.difference(from: 0) == 300_000_000 && slow.difference(from: 2_000_000_000) == -500_000_000)
+        #expect(slow.difference(from: 500_000_000) == 0)
+    }
+}

@@ -1,0 +1,161 @@
+// What running servers of etcd tell of themselves, in the layouts people have, and the inventories that come of it. The layouts are those
+// of Debian 12's package, kubeadm 1.34, kubespray 2.28 and k0s 1.33, as their documentation and templates write them.
+
+import Inventory
+import InventorySupport
+import JSON
+import Testing
+
+@testable import Planner
+
+private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
+
+@Suite struct AdoptionTests {
+    /// `/etc/default/etcd` and the unit's own variables; flags only what is in DAEMON_ARGS.
+    private static func debian(_ name: String, _ address: String, data: String = "/var/lib/etcd/default") -> EtcdProcess {
+        EtcdProcess(
+            program: "/usr/bin/etcd", arguments: [],
+            environment: [
+                "ETCD_NAME=\(name)", "ETCD_DATA_DIR=\(data)", "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:2379,https://\(address):2379",
+                "ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:9381", "ETCD_CERT_FILE=/etc/etcd/server.crt",
+                "ETCD_KEY_FILE=/etc/etcd/server.key",
+                "ETCD_CLIENT_CERT_AUTH=true", "ETCD_TRUSTED_CA_FILE=/etc/etcd/ca.crt", "ETCD_PEER_CERT_FILE=/etc/etcd/peer.crt",
+                "ETCD_PEER_KEY_FILE=/etc/etcd/peer.key", "ETCD_PEER_TRUSTED_CA_FILE=/etc/etcd/peers.crt",
+                "ETCD_QUOTA_BACKEND_BYTES=268435456",
+                "ETCD_AUTO_COMPACTION_RETENTION=8",
+            ], controlGroups: ["1:name=systemd:/system.slice/etcd.service", "0::/system.slice/etcd.service"])
+    }
+
+    private static func member(
+        _ name: String, _ address: String, _ process: EtcdProcess?, scheme: String = "https", problem: String = ""
+    ) -> AdoptionDraft.Member {
+        AdoptionDraft.Member(
+            name: name, peerURLs: ["\(scheme)://\(address):2380"], clientURLs: ["\(scheme)://\(address):2379"], process: process,
+            problem: problem)
+    }
+
+    private static let three = (1...3).map { member("kv\($0)", "10.0.0.\($0)", debian("kv\($0)", "10.0.0.\($0)")) }
+
+    @Test func `Debian's service becomes an inventory that says the same`() throws {
+        let draft = AdoptionDraft("main", Self.three)
+        #expect(draft.refusals == [] && draft.unknown == [] && draft.remarks == [])
+        let inventory = try parsed(draft.text)
+        #expect(inventory.voters.map(\.unit) == ["etcd.service", "etcd.service", "etcd.service"])
+        #expect(inventory.foreignUnit(of: "kv2") == "etcd.service")
+        #expect(inventory.voters.map(\.peerURL) == ["https://10.0.0.1:2380", "https://10.0.0.2:2380", "https://10.0.0.3:2380"])
+        #expect(inventory.dataDirectory == "/var/lib/etcd/default" && inventory.quotaBytes == 268_435_456)
+        #expect(inventory.engine == .etcd("/usr/bin/etcd") && inventory.voters[0].metricsPort == 9381)
+        // Clients of the host itself come by the loopback, and will with Covey.
+        #expect(inventory.listenAddress == "0.0.0.0")
+        #expect(inventory.compaction == .periodic(8 * 3600 * 1_000_000_000))
+        #expect(draft.certificates["kv1"]?["peer-ca.crt"] == "/etc/etcd/peers.crt")
+        #expect(draft.certificates["kv1"]?["client.crt"] == "/etc/etcd/server.crt")
+    }
+
+    @Test func `walked to Covey, the unit is no longer the member's`() throws {
+        let text = AdoptionDraft("main", Self.three).text
+        let inventory = try parsed(try parsed(text).text(text, withEngine: "covey"))
+        #expect(inventory.foreignUnit(of: "kv1") == nil && inventory.voters[0].unit == "etcd.service")
+    }
+
+    @Test func `a file of settings counts alone, and says security in groups`() {
+        let process = EtcdProcess(
+            program: "/usr/local/bin/etcd", arguments: ["--config-file", "/etc/etcd.yml", "--name=flag"],
+            environment: ["ETCD_NAME=variable"],
+            file: ["name": "file", "client-transport-security.cert-file": "/a", "peer-transport-security.cert-file": "/b"])
+        #expect(process.filePath == "/etc/etcd.yml")
+        #expect(process.settings == ["name": "file", "cert-file": "/a", "peer-cert-file": "/b"])
+    }
+
+    @Test func `flags go before variables, with and without a value behind them`() {
+        let process = EtcdProcess(
+            program: "/opt/etcd", arguments: ["--name", "flag", "--client-cert-auth", "-data-dir=/data"],
+            environment: ["ETCD_NAME=variable", "ETCD_WAL_DIR=/wal", "ETCD_UNSET="])
+        #expect(process.settings == ["name": "flag", "client-cert-auth": "true", "data-dir": "/data", "wal-dir": "/wal"])
+    }
+
+    @Test func `a process comes over the wire as it is`() {
+        var process = Self.debian("kv1", "10.0.0.1")
+        #expect(EtcdProcess(process.json) == process)
+        process.file = ["name": "kv1"]
+        #expect(EtcdProcess(process.json) == process)
+    }
+
+    @Test(arguments: [
+        ("kubespray", "0::/system.slice/etcd.service", true, EtcdProcess.Keeper.unit("etcd.service")),
+        (
+            "kubeadm", "0::/kubepods.slice/kubepods-burstable.slice/kubepods-burstable-pod1.slice/cri-containerd-ab.scope", false,
+            EtcdProcess.Keeper.pod
+        ),
+        ("k0s", "0::/system.slice/k0scontroller.service", false, EtcdProcess.Keeper.other("k0scontroller.service")),
+        ("docker", "0::/system.slice/docker-ab12.scope", false, EtcdProcess.Keeper.other("docker-ab12.scope")),
+        ("by hand", "0::/user.slice/user-0.slice/session-3.scope", false, EtcdProcess.Keeper.other("session-3.scope")),
+    ])
+    func `who runs it is told by its control group`(_ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Keeper) {
+        let process = EtcdProcess(program: "/usr/local/bin/etcd", arguments: [], controlGroups: [group], isMain: isMain)
+        #expect(process.keeper == keeper, "\(layout)")
+    }
+
+    @Test func `kubeadm's static pod is looked after, and never stopped`() throws {
+        let pki = "/etc/kubernetes/pki/etcd"
+        let process = EtcdProcess(
+            program: "/usr/local/bin/etcd",
+            arguments: [
+                "--advertise-client-urls=https://10.0.0.1:2379", "--cert-file=\(pki)/server.crt", "--client-cert-auth=true",
+                "--data-dir=/var/lib/etcd", "--experimental-initial-corrupt-check=true", "--experimental-watch-progress-notify-interval=5s",
+                "--initial-advertise-peer-urls=https://10.0.0.1:2380", "--initial-cluster=cp1=https://10.0.0.1:2380",
+                "--key-file=\(pki)/server.key", "--listen-client-urls=https://127.0.0.1:2379,https://10.0.0.1:2379",
+                "--listen-metrics-urls=http://127.0.0.1:2381", "--listen-peer-urls=https://10.0.0.1:2380", "--name=cp1",
+                "--peer-cert-file=\(pki)/peer.crt", "--peer-client-cert-auth=true", "--peer-key-file=\(pki)/peer.key",
+                "--peer-trusted-ca-file=\(pki)/ca.crt", "--snapshot-count=10000", "--trusted-ca-file=\(pki)/ca.crt",
+            ], controlGroups: ["0::/kubepods/burstable/pod1/ab"], isMain: false)
+        let draft = AdoptionDraft("main", [Self.member("cp1", "10.0.0.1", process)])
+        #expect(draft.refusals == [] && draft.remarks.count == 1 && draft.remarks[0].contains("it is not stopped"), "\(draft.remarks)")
+        let inventory = try parsed(draft.text)
+        #expect(inventory.watchProgress == 5_000_000_000 && inventory.dataDirectory == "/var/lib/etcd" && inventory.compaction == .off)
+        #expect(inventory.voters[0].unit == "kubelet.service" && inventory.voters[0].isOnlyWatched)
+    }
+
+    /// As guides for Patroni set it up, and with TLS on one side only.
+    @Test(arguments: [("http", "http"), ("http", "https"), ("https", "http")])
+    func `without TLS it is taken as it is, and the inventory says so`(_ clients: String, _ peers: String) throws {
+        let members = (1...3).map { number in
+            let address = "10.0.0.\(number)"
+            var process = Self.debian("kv\(number)", address)
+            process.environment.removeAll { line in
+                let isPeer = line.hasPrefix("ETCD_PEER_")
+                let isSecurity = ["_CERT_FILE", "_KEY_FILE", "_CA_FILE", "_CERT_AUTH"].contains { line.contains($0) }
+                return isSecurity && (isPeer ? peers : clients) == "http"
+            }
+            return AdoptionDraft.Member(
+                name: "kv\(number)", peerURLs: ["\(peers)://\(address):2380"], clientURLs: ["\(clients)://\(address):2379"],
+                process: process)
+        }
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals == [] && draft.unknown == [] && draft.text.contains("{mode: none}  # not encrypted, as it was found"))
+        let inventory = try parsed(draft.text)
+        #expect(inventory.voters.map(\.peerURL) == members.map { $0.peerURLs[0] })
+        #expect(inventory.voters.map(\.clientURL) == members.map { $0.clientURLs[0] })
+        #expect(inventory.openTraffic?.contains("not encrypted") == true)
+        let files = draft.certificates["kv1"]?.keys.sorted() ?? []
+        #expect(files.contains("server.crt") == (clients == "https") && files.contains("peer.crt") == (peers == "https"), "\(files)")
+    }
+
+    @Test func `what cannot be taken into care says why`() {
+        var other = Self.three
+        other[2].process = Self.debian("kv3", "10.0.0.3", data: "/data/etcd")
+        #expect(AdoptionDraft("main", other).refusals.first?.contains("--data-dir (kv1 /var/lib/etcd/default") == true)
+        var mixed = Self.three
+        mixed[1].clientURLs = ["http://10.0.0.2:2379"]
+        #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("kv2 and kv1 do not speak with clients in the same way") == true)
+        let silent = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
+        #expect(silent.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
+    }
+
+    @Test func `a setting without a place in inventories is named, with where to write it`() {
+        var members = Self.three
+        members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]
+        let draft = AdoptionDraft("main", members)
+        #expect(draft.refusals == [] && draft.remarks.first?.hasPrefix("kv1 also has --cipher-suites.") == true, "\(draft.remarks)")
+    }
+}

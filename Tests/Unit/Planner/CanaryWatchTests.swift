@@ -1,0 +1,79 @@
+import Planner
+import Testing
+
+/// A member with a new program is compared with those that run the old one.
+@Suite struct CanaryWatchTests {
+    private typealias Look = CanaryWatch.Look
+
+    /// Looks every second until there is a verdict, or `seconds` have gone. `canary` makes its look of each second.
+    private func run(soak: Int64 = 30, seconds: Int64 = 900, hashes: [String: String] = [:], _ canary: (Int64) -> Look)
+        -> (CanaryWatch.Verdict, Int64)
+    {
+        var watch = CanaryWatch("b", soak: soak)
+        var verdict = CanaryWatch.Verdict.goesOn(nil)
+        for now in 0...seconds {
+            let neighbour = Look(calls: UInt64(now) * 100, delays: Array(repeating: 4_000_000, count: 5))
+            verdict = watch.saw(["a": neighbour, "b": canary(now), "c": neighbour], hashes: hashes, at: now)
+            if case .goesOn = verdict { continue }
+            return (verdict, now)
+        }
+        return (verdict, seconds)
+    }
+
+    private func quick(_ now: Int64) -> Look { Look(calls: UInt64(now) * 100, delays: Array(repeating: 5_000_000, count: 5)) }
+
+    @Test func `as good as the others for as long as was asked`() {
+        let (verdict, at) = run(hashes: ["a": "1f", "b": "1f"], quick)
+        #expect(at == 30 && verdict == .passed("p99 5.0 ms on b, 4.0 ms on its neighbours, hashes equal 31 times"), "\(verdict)")
+    }
+
+    @Test func `two ends, another hash, an alarm: at once`() {
+        #expect(run { now in Look(ends: now < 10 ? 1 : 2) } == (.takeBack("the server of b has ended 2 times"), 10))
+        #expect(run(hashes: ["a": "1f", "b": "2e", "c": "1f"], quick) == (.takeBack("the data of b hashes to 2e, that of a to 1f"), 0))
+        let (verdict, at) = run { now in Look(alarms: now < 7 ? ["NOSPACE on a"] : ["NOSPACE on a", "CORRUPT on b"]) }
+        #expect(verdict == .takeBack("b raised the alarm CORRUPT on b") && at == 7)
+    }
+
+    @Test func `half as slow again for five minutes, and not for less`() {
+        func slow(until end: Int64) -> (Int64) -> Look {
+            { now in Look(delays: Array(repeating: now < end ? 7_000_000 : 4_000_000, count: 5)) }
+        }
+        let (verdict, at) = run(slow(until: .max))
+        // The first fifty requests say nothing yet.
+        #expect(at == 309, "\(verdict)")
+        guard case .takeBack(let reason) = verdict else { Issue.record("\(verdict)"); return }
+        #expect(reason.hasPrefix("p99 7.0 ms on b, 4.0 ms on its neighbours for 300 s"))
+        // It proves itself for as long as it takes: the time of proof was over long ago.
+        let (late, end) = run(slow(until: 200))
+        guard case .passed = late else { Issue.record("\(late)"); return }
+        #expect((200...261).contains(end), "\(end)")
+    }
+
+    @Test func `silence for a minute, and failures its neighbours do not have`() {
+        #expect(run { Look(isHealthy: $0 < 20) } == (.takeBack("b has not served for 60 s"), 80))
+        #expect(run { _ in Look(isHealthy: false) } == (.takeBack("b has not served for 120 s"), 120), "it may take its time to begin")
+        #expect(run(soak: 10) { Look(isHealthy: $0 >= 90) }.1 == 100, "the time of proof begins when it serves")
+        let (verdict, at) = run { now in Look(calls: UInt64(now) * 100, failures: now < 5 ? 0 : UInt64(now - 4) * 3) }
+        #expect(
+            at == 8 && verdict == .takeBack("12 calls to b failed in the last minute, 1.5 % of all; to its neighbours 0.0 %"),
+            "\(verdict) \(at)")
+        // Such a server counts nothing itself.
+        let (lost, _) = run { _ in Look(lost: 5) }
+        #expect(lost == .takeBack("10 test requests to b failed in the last minute, 100.0 % of all; to its neighbours 0.0 %"), "\(lost)")
+    }
+}
+
+@Suite struct CallCountsTests {
+    @Test func `calls and those that failed by the member's own fault`() {
+        let counts = CallCounts(
+            page: """
+                # TYPE grpc_server_handled_total counter
+                grpc_server_handled_total{grpc_code="OK",grpc_method="Range",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1.5e+06
+                grpc_server_handled_total{grpc_code="Canceled",grpc_method="Watch",grpc_service="x",grpc_type="bidi_stream"} 7
+                grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Range",grpc_service="x",grpc_type="unary"} 3
+                grpc_server_started_total{grpc_method="Range"} 99
+
+                """)
+        #expect(counts.calls == 1_500_010 && counts.failures == 3)
+    }
+}

@@ -1,0 +1,411 @@
+import Inventory
+import InventorySupport
+import Primitives
+import Protobuf
+import Testing
+
+@testable import Planner
+
+/// The plans that lead from an existing state to a wanted one, without I/O.
+@Suite struct ChangePlanTests {
+    private static func inventory(_ hosts: [String: String]) throws -> Inventory {
+        var text = "metadata: {name: main}\nspec:\n  hosts:\n"
+        for (name, rest) in hosts.sorted(by: { $0.key < $1.key }) { text += "    \(name): {\(rest)}\n" }
+        return try InventorySupport.inventory(text)
+    }
+
+    private let inventory: Inventory
+
+    init() throws {
+        inventory = try Self.inventory([
+            "kv1": "address: 10.0.0.1", "kv2": "address: 10.0.0.2", "kv3": "address: 10.0.0.3",
+            "kv4": "address: 10.0.0.4, role: spare",
+        ])
+    }
+
+    private func ledger(_ names: [String], _ state: Ledger.State = .active, token: String = "main-1") -> Ledger {
+        var ledger = Ledger.pending(inventory, token: token)
+        ledger.state = state
+        ledger.members = inventory.hosts.filter { names.contains($0.name) }.map {
+            Ledger.Member(name: $0.name, peerURL: $0.peerURL, wasStarted: true, id: "1")
+        }
+        return ledger
+    }
+
+    /// A healthy cluster of these, all agents answering.
+    private func seen(_ members: [String], leader: String = "kv1") -> [String: ChangePlan.Seen] {
+        let ledger = ledger(members)
+        var all: [String: ChangePlan.Seen] = [:]
+        for host in inventory.hosts {
+            let isMember = members.contains(host.name)
+            all[host.name] = ChangePlan.Seen(
+                ledger: ledger, hasData: isMember, isHealthy: isMember, isLeader: host.name == leader,
+                inventoryDigest: inventory.digest.hex)
+        }
+        return all
+    }
+
+    private func decide(
+        _ voters: [String]?, _ seen: [String: ChangePlan.Seen], dead: Set<String> = [], anyCount: Bool = false
+    ) throws -> ChangePlan {
+        try ChangePlan.decide(
+            .init(inventory: inventory, voters: voters, attestedDead: dead, acceptsAnyCount: anyCount), seen)
+    }
+
+    private func decide(_ seen: [String: ChangePlan.Seen]) throws -> ChangePlan { try decide(nil, seen) }
+
+    private func refusal(_ body: () throws -> ChangePlan) -> String? {
+        do {
+            _ = try body()
+            return nil
+        } catch { return (error as? ChangePlan.Refusal)?.gate }
+    }
+
+    private func bare() -> [String: ChangePlan.Seen] {
+        Dictionary(uniqueKeysWithValues: inventory.hosts.map { ($0.name, ChangePlan.Seen()) })
+    }
+
+    @Test func `what was given up while a host was away is as if it were not there`() throws {
+        var seen = bare()
+        seen["kv3"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending, token: "main-0"), isVoid: true, hasData: true)
+        #expect(try decide(seen).kind == .bootstrap(resuming: nil))
+        seen = self.seen(["kv1", "kv2", "kv3"])
+        seen["kv4"]?.ledger = ledger(["kv4"], token: "main-0")
+        #expect(refusal { try decide(seen) } == "LEDGER")
+        seen["kv4"]?.isVoid = true
+        #expect(try decide(seen).kind == .nothing)
+    }
+
+    @Test func `leadership goes to who comes, then to who stays, never to who is removed as well`() throws {
+        let plan = try decide(["kv3", "kv4"], seen(["kv1", "kv2", "kv3"]), anyCount: true)
+        #expect(["kv4", "kv3", "kv2", "kv1"].map(plan.permanence) == [2, 1, 0, 0])
+    }
+
+    @Test func `bare hosts become a cluster in one step with no way back`() throws {
+        let plan = try decide(bare())
+        #expect(plan.kind == .bootstrap(resuming: nil))
+        #expect(plan.steps.map(\.action) == [.makeCluster(["kv1", "kv2", "kv3"])])
+        #expect(plan.steps[0].isOneWay && plan.steps[0].toleranceAfter == 1)
+    }
+
+    @Test func `members that run another program are restarted into it, the leader last, and not while members change`() throws {
+        let program = ChangePlan.Program(slot: "1.1.0-new", sha256: "new", isUnsigned: false)
+        func plan(_ hosts: [String: ChangePlan.Seen], _ voters: [String]? = nil) throws -> ChangePlan {
+            try ChangePlan.decide(.init(inventory: inventory, program: program, voters: voters), hosts)
+        }
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        for name in hosts.keys {
+            hosts[name]?.runs = "old"
+            hosts[name]?.startsWith = "old"
+        }
+        let all = try plan(hosts)
+        #expect(all.kind == .roll)
+        #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, slot: "1.1.0-new") })
+        #expect(all.gateContext(inventory, isResuming: false)?.gates.contains(.version) == true)
+        #expect(refusal { try plan(hosts, ["kv1", "kv3", "kv4"]) } == "ARTIFACT")
+        // One was switched and not restarted, one is done.
+        hosts["kv2"]?.startsWith = "new"
+        hosts["kv3"]?.startsWith = "new"
+        hosts["kv3"]?.runs = "new"
+        let rest = try plan(hosts)
+        #expect(rest.steps.map(\.action) == ["kv2", "kv1"].map { .roll($0, slot: "1.1.0-new") })
+        #expect(rest.gateContext(inventory, isResuming: false)?.gates.contains(.version) == false, "versions differ meanwhile")
+        hosts["kv1"]?.hasAgent = false
+        #expect(refusal { try plan(hosts) } == "AGENTS")
+        for name in hosts.keys {
+            hosts[name]?.hasAgent = true
+            hosts[name]?.runs = "new"
+            hosts[name]?.startsWith = "new"
+        }
+        #expect(try plan(hosts).kind == .nothing)
+        #expect(try decide(seen(["kv1", "kv2", "kv3"])).kind == .nothing, "nobody said which program")
+    }
+
+    @Test func `an old data directory stops a bootstrap, and so does an agent that is silent`() {
+        var hosts = bare()
+        hosts["kv1"]?.hasData = true
+        #expect(refusal { try decide(hosts) } == "DATA")
+        hosts = bare()
+        hosts["kv2"]?.hasAgent = false
+        #expect(refusal { try decide(hosts) } == "AGENTS")
+    }
+
+    @Test func `a bootstrap needs confirmation wherever a host has member data or may have`() throws {
+        let ended = ledger(["kv1", "kv2", "kv3"], token: "main-0")
+        let cases: [(host: String, seen: ChangePlan.Seen, warning: String)] = [
+            ("kv1", .init(ledger: ended, isVoid: true, hasData: true), "its data quarantined"),
+            ("kv1", .init(ledger: ended, isVoid: true, hasData: true, isRunning: true, isHealthy: true), "its data quarantined"),
+            ("kv1", .init(ledger: ended, isVoid: true), "its data was not found"),
+            ("kv1", .init(isRunning: true), "runs a server"),
+            ("kv4", .init(hasData: true), "has member data of an unknown cluster"),
+            ("kv4", .init(hasAgent: false), "it is unknown whether it has member data"),
+        ]
+        var wish = ChangePlan.Wish(inventory: inventory)
+        let harmless = try decide(bare())
+        #expect(harmless.missingConfirmation(wish) == nil)
+        for (host, seen, warning) in cases {
+            var hosts = bare()
+            hosts[host] = seen
+            let plan = try decide(hosts)
+            #expect(plan.text(inventory).contains(warning) && plan.text(inventory).contains("--confirm-plan \(plan.hash)"))
+            for other in [nil, "", harmless.hash] {
+                wish.confirmedPlan = other
+                #expect(plan.missingConfirmation(wish)?.gate == "DATA", "\(warning)")
+            }
+            wish.confirmedPlan = plan.hash
+            #expect(plan.missingConfirmation(wish) == nil)
+        }
+        var hosts = bare()
+        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending), hasData: true, isRunning: true)
+        #expect(try decide(hosts).dataWarnings.isEmpty, "the data of the bootstrap that is continued")
+        hosts["kv2"] = .init(ledger: ended, isVoid: true, hasData: true)
+        #expect(try decide(hosts).dataWarnings.count == 1, "a pending ledger on one host confirms nothing")
+    }
+
+    @Test func `a change needs confirmation where one host's record would evict another host`() throws {
+        let wish = ChangePlan.Wish(inventory: inventory)
+        var hosts = seen(["kv3"], leader: "kv3")
+        hosts["kv1"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], token: "main-0"), isVoid: true, hasData: true)
+        var plan = try decide(hosts)
+        #expect(plan.kind == .change && plan.missingConfirmation(wish)?.what.contains("kv1 has member data") == true)
+        hosts["kv1"]?.isSignedAsReplaced = true
+        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+
+        // The same cluster, and a newer ledger without the other members.
+        hosts = seen(["kv1", "kv2", "kv3"])
+        var alone = ledger(["kv3"])
+        alone.generation += 1
+        hosts["kv3"]?.ledger = alone
+        plan = try decide(hosts)
+        #expect(plan.dataWarnings.map { $0.prefix(3) } == ["kv1", "kv2"] && plan.missingConfirmation(wish)?.gate == "DATA")
+        hosts["kv4"]?.ledger = alone
+        #expect(try decide(hosts).missingConfirmation(wish) == nil)
+    }
+
+    @Test func `an interrupted bootstrap goes on with its own token`() throws {
+        var hosts = bare()
+        hosts["kv1"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-7")
+        #expect(try decide(hosts).kind == .bootstrap(resuming: "main-7"))
+        hosts["kv2"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-8")
+        #expect(refusal { try decide(hosts) } == "LEDGER")
+    }
+
+    @Test func `one active ledger is enough to know that the cluster was made`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv2"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending)
+        #expect(try decide(hosts).kind == .refresh)
+    }
+
+    @Test func `what is as it should be is left alone`() throws {
+        let plan = try decide(seen(["kv1", "kv2", "kv3"]))
+        #expect(plan.kind == .nothing && plan.steps.isEmpty)
+    }
+
+    @Test func `members that are silent, ill or in danger are named, and not said to be as they should be`() throws {
+        let changes: [(what: String, change: (inout ChangePlan.Seen) -> Void)] = [
+            ("its agent does not answer", { $0.hasAgent = false }), ("its member does not serve", { $0.isHealthy = false }),
+            ("0 MiB are free", { $0.troubles = ["0 MiB are free"] }),
+        ]
+        for (what, change) in changes {
+            var hosts = seen(["kv1", "kv2", "kv3"])
+            change(&hosts["kv2"]!)
+            let plan = try decide(hosts)
+            #expect(plan.kind == .nothing && !plan.isAsItShouldBe)
+            let text = plan.text(inventory)
+            #expect(text.contains("! kv2: \(what)") && !text.contains("Nothing to do"), "\(text)")
+        }
+        // What is to be done is done, and nobody is told that a failure is survived which is not.
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv2"]?.hasAgent = false
+        hosts["kv2"]?.isHealthy = false
+        hosts["kv1"]?.inventoryDigest = "of yesterday"
+        let plan = try decide(hosts)
+        #expect(plan.kind == .refresh && plan.steps.map(\.toleranceAfter) == [0])
+    }
+
+    @Test func `an old checkout does not undo what somebody changed since`() throws {
+        func changed(_ generation: Int, quota: String = "2GiB") throws -> Inventory {
+            try InventorySupport.inventory(
+                "metadata: {name: main\(generation > 0 ? ", generation: \(generation)" : "")}\nspec:\n  storage: {quota: \(quota)}\n"
+                    + "  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3, kv4: {address: 10.0.0.4, role: spare}}\n")
+        }
+        var seen = seen(["kv1", "kv2", "kv3"])
+        func hold(_ inventory: Inventory, _ hosts: [String]) {
+            for name in seen.keys {
+                seen[name]?.ledger?.digest = inventory.digest
+                guard hosts.contains(name) else { continue }
+                seen[name]?.inventoryDigest = inventory.digest.hex
+                seen[name]?.inventoryGeneration = inventory.generation
+            }
+        }
+        func gate(_ inventory: Inventory) -> String? { refusal { try ChangePlan.decide(.init(inventory: inventory), seen) } }
+        let current = try changed(4)
+        // One host was away when it took effect.
+        hold(current, ["kv1", "kv2", "kv4"])
+        for (generation, quota, expected) in [
+            (3, "1GiB", "GENERATION"), (0, "1GiB", "GENERATION"), (3, "2GiB", nil), (4, "1GiB", "GENERATION"), (4, "2GiB", nil),
+            (5, "1GiB", nil),
+        ] as [(Int, String, String?)] {
+            #expect(gate(try changed(generation, quota: quota)) == expected, "generation \(generation), \(quota)")
+        }
+        hold(try changed(0), ["kv1", "kv2", "kv3", "kv4"])
+        for name in seen.keys { seen[name]?.inventoryGeneration = 0 }
+        #expect(gate(try changed(0, quota: "1GiB")) == nil, "without generations nobody can tell")
+    }
+
+    @Test func `a host that was enrolled under another name is refused before anything is claimed`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        for name in hosts.keys { hosts[name]?.enrolledAs = name }
+        #expect(try decide(hosts).isAsItShouldBe)
+        hosts["kv2"]?.enrolledAs = "old2"
+        #expect(refusal { try decide(hosts) } == "HOSTS")
+    }
+
+    @Test func `who reaches no agent is not told to make a cluster that is there`() {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        for name in hosts.keys { hosts[name] = ChangePlan.Seen(hasAgent: false, isRunning: true) }
+        do {
+            _ = try decide(hosts)
+            Issue.record("it has a plan")
+        } catch { #expect("\(error)".contains("there is a cluster already"), "\(error)") }
+    }
+
+    @Test func `a host that was replaced while it was away gets the ledger, and one that never had any does not ask for it`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv4"]?.ledger?.generation -= 1
+        let plan = try decide(hosts)
+        #expect(plan.kind == .refresh && plan.steps.map(\.action) == [.render])
+        hosts["kv4"]?.hasAgent = false
+        #expect(try decide(hosts).kind == .nothing, "nobody is there to take it")
+        hosts["kv4"] = ChangePlan.Seen()
+        #expect(try decide(hosts).kind == .nothing)
+        hosts["kv4"]?.ledger = ledger(["kv1"], token: "main-2")
+        #expect(refusal { try decide(hosts) } == "LEDGER", "of another cluster")
+    }
+
+    @Test func `another name for the same address is no change of members`() throws {
+        let renamed = try Self.inventory([
+            "a": "address: 10.0.0.3", "b": "address: 10.0.0.1", "c": "address: 10.0.0.2",
+        ])
+        let hosts = seen(["kv1", "kv2", "kv3"])
+        // Hosts are asked by the names they have now.
+        let plan = try ChangePlan.decide(.init(inventory: renamed), ["a": hosts["kv3"]!, "b": hosts["kv1"]!, "c": hosts["kv2"]!])
+        #expect(plan.kind == .refresh && plan.unwell.isEmpty)
+    }
+
+    @Test func `a living member is replaced by adding first`() throws {
+        let plan = try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"]))
+        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .add("kv4"), .remove("kv2", isDead: false)])
+        #expect(plan.steps.map(\.votersAfter) == [3, 4, 3])
+        #expect(plan.steps.map(\.toleranceAfter) == [1, 1, 1])
+    }
+
+    @Test func `a host that was installed anew is not left alone, and its member is rebuilt by somebody's word`() throws {
+        var seen = seen(["kv1", "kv2", "kv3"])
+        seen["kv2"]?.hasData = false
+        #expect(refusal { try decide(seen) } == "DATA", "it serves, but only until it is started again")
+        seen["kv2"]?.isHealthy = false
+        seen["kv2"]?.ledger = nil
+        #expect(refusal { try decide(seen) } == "DATA")
+        var wish = ChangePlan.Wish(inventory: inventory)
+        wish.rebuilds = ["kv2": "1"]
+        let plan = try ChangePlan.decide(wish, seen)
+        #expect(plan.steps.map(\.action) == [.prepare("kv2"), .remove("kv2", isDead: true), .add("kv2")])
+        #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
+        // Gone on with after the new one was added: it has another id.
+        wish.rebuilds = ["kv2": "0"]
+        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen) }
+        #expect(ChangePlan.Wish.rebuilds(recorded: wish.rebuildArguments) == wish.rebuilds)
+    }
+
+    @Test func `a living member is rebuilt in its place only while the others have a quorum`() throws {
+        var wish = ChangePlan.Wish(inventory: inventory)
+        wish.rebuilds = ["kv1": "1"]
+        let plan = try ChangePlan.decide(wish, seen(["kv1", "kv2", "kv3"]))
+        #expect(plan.steps.map(\.action) == [.prepare("kv1"), .remove("kv1", isDead: false), .add("kv1")])
+        #expect(plan.steps.map(\.votersAfter) == [3, 2, 3])
+        wish.voters = ["kv1"]
+        wish.acceptsAnyCount = true
+        #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen(["kv1"])) }
+    }
+
+    @Test func `a dead member is removed first, after the spare is prepared, and only when it is fenced or attested`()
+        throws
+    {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv2"]?.isHealthy = false
+        hosts["kv2"]?.hasAgent = false
+        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "FENCE")
+        let plan = try decide(["kv1", "kv3", "kv4"], hosts, dead: ["kv2"])
+        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .remove("kv2", isDead: true), .add("kv4")])
+        #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
+        #expect(plan.steps[1].isOneWay)
+    }
+
+    @Test func `nothing is changed while another member is ill or quorum is gone`() {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv3"]?.isHealthy = false
+        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "QUORUM")
+        hosts["kv2"]?.isHealthy = false
+        #expect(refusal { try decide(["kv1", "kv4"], hosts, dead: ["kv2", "kv3"], anyCount: true) } == "QUORUM")
+    }
+
+    @Test func `a member that lags stops a change, at the bound and not before`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv3"]?.lag = MemberView.lagMax
+        #expect(try decide(["kv1", "kv3", "kv4"], hosts).kind == .change)
+        hosts["kv3"]?.lag = MemberView.lagMax + 1
+        #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "CAUGHTUP")
+    }
+
+    @Test func `a learner that an interrupted addition left is still to come`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        var ledger = ledger(["kv1", "kv2", "kv3", "kv4"])
+        ledger.generation += 1
+        ledger.members[3].wasStarted = false
+        hosts["kv4"]?.ledger = ledger
+        let plan = try decide(["kv1", "kv3", "kv4"], hosts)
+        #expect(plan.steps.map(\.action) == [.prepare("kv4"), .add("kv4"), .remove("kv2", isDead: false)])
+        #expect(plan.steps.map(\.votersAfter) == [3, 4, 3])
+    }
+
+    @Test func `a cluster keeps its engine`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv2"]?.engine = "covey"
+        #expect(try decide(hosts).kind == .nothing)
+        hosts["kv2"]?.engine = "etcd"
+        #expect(refusal { try decide(hosts) } == "ENGINE")
+    }
+
+    @Test func `who answers for a gate passes it`() throws {
+        var hosts = seen(["kv1", "kv2", "kv3"])
+        hosts["kv3"]?.lag = MemberView.lagMax + 1
+        var wish = ChangePlan.Wish(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
+        wish.overrides = try Overrides(["CAUGHTUP"], reason: "test")
+        #expect(try ChangePlan.decide(wish, hosts).kind == .change)
+    }
+
+    @Test func `an even number of voters must be meant`() throws {
+        #expect(refusal { try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"])) } == "COUNT")
+        #expect(try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"]), anyCount: true).kind == .change)
+    }
+
+    @Test func `the leader leaves last`() throws {
+        let plan = try decide(["kv3"], seen(["kv1", "kv2", "kv3"], leader: "kv1"))
+        #expect(plan.steps.map(\.action) == [.remove("kv2", isDead: false), .remove("kv1", isDead: false)])
+    }
+
+    @Test func `a member does not move to another address under its name`() throws {
+        let moved = try Self.inventory([
+            "kv1": "address: 10.0.0.9", "kv2": "address: 10.0.0.2", "kv3": "address: 10.0.0.3",
+        ])
+        #expect(refusal { try ChangePlan.decide(.init(inventory: moved), seen(["kv1", "kv2", "kv3"])) } == "MEMBERS")
+    }
+
+    @Test func `the hash of a plan tells plans apart`() throws {
+        let one = try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"]))
+        let other = try decide(["kv1", "kv2", "kv4"], seen(["kv1", "kv2", "kv3"]))
+        #expect(one.hash != other.hash)
+        #expect(one.hash == (try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"])).hash))
+    }
+}

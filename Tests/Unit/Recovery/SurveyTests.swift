@@ -1,0 +1,177 @@
+// Which members are still there, which has the most data, and what would be lost by continuing with it.
+
+import JSON
+import Primitives
+import Recovery
+import Testing
+
+private let cluster = ClusterID(0xc1)
+private let names = ["h1", "h2", "h3", "h4", "h5"]
+
+/// `h1` is member 1. `of`: how many voters there are.
+private func remains(
+    _ number: Int, _ term: Term, _ index: LogIndex, of count: Int = 3, applied: LogIndex? = nil, vote: Int = 0, inTerm: Term? = nil,
+    acknowledged: [Remains.Acknowledged] = [], isSilent: Bool = false, cluster: ClusterID = cluster
+) -> Remains {
+    let applied = applied ?? index
+    return Remains(
+        engine: "covey", member: MemberID(UInt64(number)), cluster: cluster, term: inTerm ?? term, vote: MemberID(UInt64(vote)),
+        commit: applied, end: .init(term: term, index: index), applied: applied, revision: Int64(applied),
+        members: (1...count).map {
+            .init(id: MemberID(UInt64($0)), name: names[$0 - 1], peerURLs: ["https://10.0.0.\($0):2380"])
+        },
+        acknowledged: acknowledged, isSilent: isSilent, changed: 1_797_616_000, bytes: 4096)
+}
+
+private func told(_ number: Int, _ term: Term, _ index: LogIndex, vote: Int = 0) -> Remains.Acknowledged {
+    .init(member: MemberID(UInt64(number)), term: term, vote: MemberID(UInt64(vote)), end: .init(term: term, index: index))
+}
+
+private func running(_ name: String, _ remains: Remains) -> Witness { Witness(name: name, isRunning: true, remains: remains) }
+private func off(_ name: String, _ remains: Remains) -> Witness { Witness(name: name, remains: remains) }
+private func away(_ name: String) -> Witness { Witness(name: name, hasAgent: false) }
+private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its data is gone") }
+
+@Suite struct `Rescue: who is left` {
+    @Test func `a damaged store is not preferred, even with the longest log`() throws {
+        var damaged = remains(1, 3, 10, of: 5)
+        damaged.isDamaged = true
+        let reported = try #require(Remains(damaged.json))
+        let survey = Survey([off("h1", reported), off("h2", remains(2, 3, 9, of: 5)), away("h3"), away("h4"), away("h5")])
+        #expect(survey.ranked.map(\.name) == ["h2", "h1"])
+    }
+
+    struct Case: CustomTestStringConvertible, Sendable {
+        var testDescription: String
+        var witnesses: [Witness]
+        var verdict: Survey.Verdict
+    }
+
+    @Test(arguments: [
+        Case(
+            testDescription: "two that are only off are started, and nothing is lost",
+            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), off("h3", remains(3, 3, 9))],
+            verdict: .isWhole(start: ["h2", "h3"])),
+        Case(
+            testDescription: "one disk is gone: the others are a majority",
+            witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), bare("h3")], verdict: .isWhole(start: ["h2"])),
+        Case(
+            testDescription: "two hosts are away: one of them is enough",
+            witnesses: [running("h1", remains(1, 3, 9)), away("h2"), away("h3")], verdict: .lacks(1, of: ["h2", "h3"])),
+        Case(
+            testDescription: "two disks are gone: nobody can be waited for",
+            witnesses: [running("h1", remains(1, 3, 9)), bare("h2"), bare("h3")], verdict: .lacks(1, of: [])),
+        Case(
+            testDescription: "an old copy has no vote",
+            witnesses: [running("h1", remains(1, 3, 9)), running("h2", remains(2, 3, 5, isSilent: true)), away("h3")],
+            verdict: .lacks(1, of: ["h3"])),
+        Case(
+            testDescription: "another cluster's data is none",
+            witnesses: [
+                running("h1", remains(1, 3, 9)), off("h2", remains(2, 8, 99, cluster: ClusterID(0xbad))), bare("h3"),
+            ],
+            verdict: .lacks(1, of: [])),
+        Case(
+            testDescription: "who runs and cannot be looked into is there",
+            witnesses: [running("h1", remains(1, 3, 9)), Witness(name: "h2", hasAgent: false, isRunning: true), away("h3")],
+            verdict: .isWhole(start: [])),
+        Case(testDescription: "everything is gone", witnesses: [bare("h1"), bare("h2"), bare("h3")], verdict: .nothingLeft),
+        Case(
+            testDescription: "nobody answers: perhaps only this machine is cut off",
+            witnesses: [away("h1"), away("h2"), away("h3")], verdict: .lacks(2, of: ["h1", "h2", "h3"])),
+    ])
+    func `what helps`(one: Case) { #expect(Survey(one.witnesses, cluster: cluster).verdict == one.verdict) }
+
+    @Test func `a later term counts more than a longer log, and the rest decides between equals`() {
+        let survey = Survey([
+            off("h1", remains(1, 3, 900, of: 5)), off("h2", remains(2, 4, 12, of: 5)),
+            off("h3", remains(3, 4, 12, of: 5, applied: 11)), off("h4", remains(4, 4, 12, of: 5, isSilent: true)), away("h5"),
+        ])
+        #expect(survey.ranked.map(\.name) == ["h2", "h3", "h4", "h1"])
+    }
+}
+
+@Suite struct `Rescue: what is lost` {
+    @Test func `entries that a majority had, and those that one had`() {
+        let best = remains(1, 7, 1041, applied: 1040, vote: 2, acknowledged: [told(2, 7, 1043, vote: 2), told(3, 7, 1042, vote: 2)])
+        let loss = Loss(of: best, among: [best])
+        #expect(loss.certain == .init(term: 7, index: 1042))
+        #expect(loss.perhaps == .init(term: 7, index: 1043))
+        #expect(!loss.hasLed && loss.unsettled == 1)
+        let said = loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")
+        #expect(said[0].hasPrefix("LOST FOR CERTAIN: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
+        #expect(said[1].hasPrefix("Perhaps lost: 1 change more"))
+        #expect(said.last?.hasPrefix("1 entry at the end of its log") == true)
+    }
+
+    @Test func `a leader has everything that was acknowledged`() {
+        let followers = [told(2, 7, 1040, vote: 1), told(3, 7, 1039, vote: 1)]
+        let best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
+        let loss = Loss(of: best, among: [best])
+        #expect(loss.certain == nil && loss.perhaps == nil && loss.hasLed && loss.unsettled == 0)
+        #expect(loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 led"))
+        // A vote for itself alone makes nobody a leader, and a later term has another one.
+        let alone = remains(1, 7, 1041, vote: 1)
+        #expect(!Loss(of: alone, among: [alone]).hasLed)
+        let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [told(2, 8, 1042, vote: 2)])
+        #expect(!Loss(of: deposed, among: [deposed]).hasLed)
+    }
+
+    @Test func `a leader is known by its own note when its followers joined after the election`() {
+        var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [told(2, 7, 1041), told(3, 7, 1040)])
+        #expect(!Loss(of: best, among: [best]).hasLed)
+        best.led = 7
+        #expect(Loss(of: best, among: [best]).hasLed)
+        best.led = 6
+        #expect(!Loss(of: best, among: [best]).hasLed)
+    }
+
+    @Test func `entries of another term cannot be counted`() {
+        let best = remains(1, 7, 1041, acknowledged: [told(2, 9, 1020), told(3, 9, 1020)])
+        let loss = Loss(of: best, among: [best])
+        #expect(loss.certain == .init(term: 9, index: 1020))
+        #expect(loss.sentences("h1", lost: [], changed: "14:03")[0].hasPrefix("LOST FOR CERTAIN: changes that a majority"))
+    }
+
+    @Test func `what another survivor has is not lost for the best`() {
+        let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [told(1, 7, 50)]))
+        let loss = Loss(of: first, among: [first, second])
+        #expect(loss.certain == nil && loss.perhaps == nil)
+    }
+}
+
+@Suite struct `Rescue: plans` {
+    private let plan = RecoveryPlan(
+        cluster: "main", token: "main-1", made: 1_797_616_060, survivors: [.init(name: "h1", end: .init(term: 3, index: 9))],
+        lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Nothing, as far as is known."])
+
+    @Test func `holds good while the hosts have what it says`() {
+        func objection(_ witnesses: Witness...) -> String? { plan.objection(Survey(witnesses, cluster: cluster)) }
+        #expect(objection(running("h1", remains(1, 3, 9)), away("h2"), bare("h3")) == nil)
+        #expect(objection(off("h1", remains(1, 3, 9)), away("h2"), away("h3")) == nil)
+        let back = objection(running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 12)), away("h3"))
+        #expect(back == "h2 came back, and may have what was thought lost")
+        #expect(objection(running("h1", remains(1, 3, 11)), away("h2"), away("h3"))?.contains("ends at entry 11 of term 3 now") == true)
+        #expect(objection(away("h1"), away("h2"), away("h3"))?.contains("h1 cannot be read") == true)
+    }
+
+    @Test func `plans and remains are read as they were written`() throws {
+        #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
+        #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
+        var whole = remains(1, 7, 1041, vote: 1, acknowledged: [told(2, 7, 1040, vote: 1)], isSilent: true)
+        #expect(Remains(try JSONValue(parsing: whole.json.text())) == whole)
+        whole.revision = nil
+        #expect(Remains(try JSONValue(parsing: whole.json.text())) == whole)
+        #expect(Remains(.object([])) == nil)
+    }
+
+    @Test(arguments: [(977, 977, 1_000_000_000), (977, 1_200, 1_000_000_223), (5, 1, 1_000_000_000)] as [(Int64, Int64, Int64)])
+    func `revisions begin far behind all that were seen`(restored: Int64, seen: Int64, bump: Int64) {
+        #expect(RevisionJump.bump(restored: restored, seen: seen) == bump)
+    }
+
+    @Test func `there is an end to revisions`() {
+        #expect(RevisionJump.bump(restored: .max - 1_000_000_000, seen: 1) == nil)
+        #expect(RevisionJump.bump(restored: 1, seen: .max) == nil)
+    }
+}

@@ -1,0 +1,34 @@
+// Large pages that are asked for at once.
+
+import CoveyClient
+import Linux
+import Primitives
+import Protobuf
+import StateMachine
+import Testing
+
+@testable import Daemon
+
+@Suite struct LatePageTests {
+    @Test func `one large page does not wait for all others, and neither does anybody else`() throws {
+        let loop = try EventLoop()
+        let one = try LoopbackMember(loop)
+        one.then { member in
+            for number in 0..<100 {
+                let message = PutRequest(key: [1, UInt8(number)], value: Bytes(repeating: 0x76, count: 8_000)).encoded()
+                member.propose(try CheckedPut(message.rawSpan).checked, identity: .anonymous, .nobody)
+            }
+        }
+        one.call(RPC.KV.range, RangeRequest(key: [1]))
+        one.call(RPC.KV.range, RangeRequest(key: [1], rangeEnd: [2]), atOnce: 12)
+        var (most, before) = (0, 0)
+        loop.atEndOfTurn {
+            let ranges = Int(one.member.state.kv.operations.ranges)
+            most = max(most, ranges - before)
+            before = ranges
+        }
+        one.run { loop.stop() }
+        #expect(one.statuses.filter { !$0.isOK }.isEmpty)
+        #expect(before == 13 && most < 8, "\(most) of \(before) in one turn")
+    }
+}

@@ -1,0 +1,150 @@
+// A member alone, whose client reaches it over loopback on the same loop, so that a test is over when the loop ends.
+
+import CoveyClient
+import GRPC
+import Glibc
+import HTTP1
+import Linux
+import Primitives
+import Protobuf
+import StateMachine
+import TestSupport
+import Transport
+
+@testable import Daemon
+
+final class LoopbackMember {
+    private struct NoPasswords: PasswordHasher {
+        func hash(_ password: Bytes) -> Bytes? { nil }
+        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
+    }
+
+    private final class Answer: CallSink {
+        let done: (GRPCStatus) -> Void
+        init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
+        func message(_ bytes: RawSpan, of call: PendingCall) {}
+        func sendQueue(_ bytes: Int) {}
+        func ended(_ result: CallResult) { done(result.status) }
+    }
+
+    /// An answer through the JSON gateway. What is no success has its text as the message.
+    private final class Page: HTTP1ResponseHandler {
+        let done: (GRPCStatus) -> Void
+        private var status = 0
+        private var text: Bytes = []
+
+        init(_ done: @escaping (GRPCStatus) -> Void) { self.done = done }
+        func head(_ head: HTTPResponseHead) { status = head.status }
+        func body(_ bytes: RawSpan) { if text.count < 1_000 { text.append(bytes) } }
+        func ended() { done(status == 200 ? .ok : GRPCStatus(.unknown, String(decoding: text, as: UTF8.self))) }
+        func failed(_ error: HTTPClientError) { done(GRPCStatus(.aborted, "\(error)")) }
+    }
+
+    static let anyPort = try! SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
+
+    let loop: EventLoop
+    let member: ReplicaServer
+    private let api: ClientAPI
+    private let listener: Listener
+    private let client: ConnectionPool
+    private let gateway: Gateway
+    private let pages: HTTP1Client
+    /// They do not read what they are told.
+    private var silent: [Int32] = []
+    private var steps: [(_ done: @escaping (GRPCStatus) -> Void) -> Void] = []
+    private(set) var statuses: [GRPCStatus] = []
+
+    init(_ loop: EventLoop, tracer: Tracer? = nil, limits rules: ClientLimitRules = ClientLimitRules()) throws {
+        self.loop = loop
+        let boot = try BootDirectory(temporaryFolder("loopback") + "/data", wal: nil)
+        try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        member = try Boot.open(
+            boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        var limits = GRPCServer.Limits()
+        limits.metadataRead = Caller.metadataRead + [Tracer.header]
+        let server = GRPCServer(loop: loop, router: GRPCRouter(), limits: limits)
+        api = ClientAPI(member: member, server: server, hasher: NoPasswords(), tracer: tracer, limits: rules)
+        listener = try Listener(Self.anyPort, loop: loop) { server.add($0) }
+        let gateway = Gateway(api)
+        self.gateway = gateway
+        server.router.http = { [unowned gateway] request, call, peer in gateway.serve(request, call, peer, []) }
+        pages = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop))
+        client = ConnectionPool(loop: loop, ClientConfiguration(endpoints: ["127.0.0.1:\(listener.address.port)"]), tls: nil)
+        member.start(nil)
+    }
+
+    func call(
+        _ method: MethodDescriptor, _ message: some WireMessage, _ headers: [(name: String, value: [UInt8])] = [], atOnce count: Int = 1
+    ) {
+        var framed: Bytes = []
+        let start = GRPCFraming.reserveHeader(in: &framed)
+        framed += message.encoded()
+        GRPCFraming.setLength(headerAt: start, in: &framed)
+        var request = CallRequest(path: method.path, message: framed)
+        request.metadata = headers
+        steps.append { [unowned self] done in
+            var left = count
+            for i in 0..<count {
+                client.submit(
+                    UInt64(1 + statuses.count + 1000 * i), request,
+                    Answer { status in
+                        left -= 1
+                        if left == 0 || !status.isOK { done(status) }
+                    })
+            }
+        }
+    }
+
+    /// The same through the JSON gateway.
+    func post(_ path: String, _ body: String, _ headers: [(name: String, value: String)] = []) {
+        var request = HTTP1ClientRequest("POST", path, body: .bytes(Bytes(body.utf8)))
+        for header in headers { request.fields.append(header.name, header.value) }
+        steps.append { [unowned self] done in
+            let origin = HTTPOrigin(isTLS: false, host: "127.0.0.1", port: "\(listener.address.port)")
+            _ = pages.send(request, to: origin, Page(done))
+        }
+    }
+
+    /// The same by somebody who never reads the answer. It counts as done when it is sent.
+    func postAndSleep(_ path: String, _ body: String) {
+        steps.append { [unowned self] done in
+            let text = Bytes("POST \(path) HTTP/1.1\r\nHost: a\r\nContent-Length: \(body.utf8.count)\r\n\r\n\(body)".utf8)
+            do throws(SystemError) {
+                let descriptor = try Socket.connect(listener.address)
+                silent.append(descriptor)
+                done(write(descriptor, text, text.count) == text.count ? .ok : GRPCStatus(.aborted, "\(SystemError("write", path))"))
+            } catch { done(GRPCStatus(.aborted, "\(error)")) }
+        }
+    }
+
+    /// Something to do between two calls.
+    func then(_ body: @escaping (ReplicaServer) throws -> Void) {
+        steps.append { [unowned self] done in
+            do {
+                try body(member)
+                done(.ok)
+            } catch { done(GRPCStatus(.aborted, "\(error)")) }
+        }
+    }
+
+    /// Makes the calls one after the other, and runs the loop until `done` or somebody else stops it.
+    func run(_ done: @escaping () -> Void) {
+        loop.schedule(after: 0) { [unowned self] in next(done) }
+        loop.run()
+        member.stop()
+        listener.stop()
+        client.close()
+        pages.stop()
+        for descriptor in silent { close(descriptor) }
+    }
+
+    private func next(_ done: @escaping () -> Void) {
+        guard !steps.isEmpty else { return done() }
+        let step = steps.removeFirst()
+        step { [unowned self] status in
+            statuses.append(status)
+            // Not from inside of the call.
+            loop.schedule(after: 0) { [unowned self] in next(done) }
+        }
+    }
+}

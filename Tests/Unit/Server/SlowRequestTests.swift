@@ -1,0 +1,15 @@
+import Testing
+
+@testable import Daemon
+
+@Suite struct SlowRequestTests {
+    @Test func `when everything is slow some of it is told, and how much was not`() {
+        var limit = SlowRequestLimit()
+        let second: UInt64 = 1_000_000_000
+        let told = (0..<1_000).map { limit.admit(at: 7 * second + UInt64($0)) }
+        #expect(told.prefix(SlowRequestLimit.perSecond).allSatisfy { $0 == 0 })
+        #expect(told.dropFirst(SlowRequestLimit.perSecond).allSatisfy { $0 == nil })
+        #expect(limit.admit(at: 9 * second) == 1_000 - SlowRequestLimit.perSecond)
+        #expect(limit.admit(at: 9 * second) == 0)
+    }
+}

@@ -1,0 +1,86 @@
+// A client that requests a snapshot and does not read it cannot keep the store's pages in use.
+
+import GRPC
+import Linux
+import Primitives
+import Protobuf
+import StateMachine
+import TestSupport
+import Testing
+import Transport
+
+@testable import Daemon
+
+@Suite struct SnapshotStreamTests {
+    private struct NoPasswords: PasswordHasher {
+        func hash(_ password: Bytes) -> Bytes? { nil }
+        func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
+    }
+
+    /// A client that takes nothing.
+    private final class Deaf: StreamOutlet {
+        var waiting = 0
+        var asked = 0
+        var ended: (GRPCStatus) -> Void = { _ in }
+        var began: () -> Void = {}
+
+        func send(_ encode: (inout Bytes) -> Void) -> Int? {
+            var message: Bytes = []
+            encode(&message)
+            if waiting == 0 { began() }
+            waiting += message.count
+            return waiting
+        }
+
+        func begin(rest: Int, _ encode: (inout Bytes) -> Void) { Issue.record("a snapshot is sent in whole messages") }
+        func sendRest(_ part: RawSpan) { Issue.record("a snapshot is sent in whole messages") }
+        func finish(_ status: GRPCStatus) { ended(status) }
+        func notifyWritable() { asked += 1 }
+        var connection: Int32 { -1 }
+        var queuedBytes: Int { waiting }
+    }
+
+    @Test func `a client that takes nothing is given up, and the store is free of it`() throws {
+        let folder = temporaryFolder("snapshot-stream")
+        let loop = try EventLoop()
+        let boot = try BootDirectory(folder + "/data", wal: nil)
+        try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        var settings = ReplicaServer.Settings()
+        settings.snapshotPatience = 1
+        let member = try Boot.open(boot, settings: settings, parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
+        let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
+        member.start(nil)
+
+        let outlet = Deaf()
+        var status: GRPCStatus?
+        // The thread that made the pieces lets go of them in its own time.
+        func waitForStore() {
+            if member.store.openReads == 0 { loop.stop() } else { loop.schedule(after: 1_000_000, waitForStore) }
+        }
+        outlet.ended = {
+            status = $0
+            waitForStore()
+        }
+        let stream = SnapshotStream(api, .inner, outlet)
+        // A transport also tells of room that nobody has asked for. That must not make more pieces.
+        outlet.began = { [unowned stream] in for _ in 0..<3 { stream.writable() } }
+        var left = 4
+        for number in 0..<left {
+            var put = PutRequest()
+            (put.key, put.value) = ([UInt8(number)], Bytes(repeating: 7, count: 1_000_000))
+            let message = put.encoded()
+            member.propose(
+                try CheckedPut(message.rawSpan).checked, identity: .anonymous,
+                .body { _ in
+                    left -= 1
+                    if left == 0 { stream.message(SnapshotRequest().encoded().rawSpan) }
+                })
+        }
+        loop.schedule(after: 60_000_000_000) { loop.stop() }
+        loop.run()
+        #expect(status?.code == .deadlineExceeded && outlet.asked == 1)
+        #expect(outlet.waiting < 3_000_000, "no more was made than may wait, and a round")
+        #expect(member.store.openReads == 0)
+        member.stop()
+    }
+}

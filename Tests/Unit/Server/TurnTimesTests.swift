@@ -1,0 +1,36 @@
+import Testing
+
+@testable import Daemon
+
+@Suite struct TurnTimesTests {
+    @Test func `turns are counted by the bound that they did not exceed`() {
+        var turns = TurnTimes()
+        for took: UInt64 in [0, 1_000_000, 1_000_001, 2_000_000, 10_000_000, 10_000_001, 60_000_000_000] { _ = turns.end(took) }
+        #expect(turns.counts == [2, 2, 0, 1, 1] + [UInt64](repeating: 0, count: 8) + [1])
+        #expect(turns.longest == 60_000_000_000)
+    }
+
+    @Test func `what took long in this turn is told with it, the longest first`() {
+        var turns = TurnTimes()
+        turns.note("short", 1_000)
+        turns.note("long", 20_000_000)
+        turns.note("longer", 30_000_000)
+        #expect(turns.end(60_000_000).map(\.what) == ["longer", "long"])
+        #expect(turns.end(60_000_000).isEmpty)
+    }
+
+    @Test func `of many parts the longest are kept`() {
+        var turns = TurnTimes()
+        for took: UInt64 in 3...30 { turns.note("\(took)", took * 1_000_000) }
+        #expect(turns.end(500_000_000).map(\.what) == (23...30).reversed().map { "\($0)" })
+    }
+
+    @Test func `turns of more than ten milliseconds are told, without filling the log`() {
+        var long = LongTurns()
+        let (millisecond, second): (UInt64, UInt64) = (1_000_000, 1_000_000_000)
+        let turns: [(took: UInt64, at: UInt64)] = [
+            (10, 100), (11, 100), (12, 101), (20, 102), (23, 103), (11, 104), (11, 114), (1_500, 115),
+        ]
+        #expect(turns.map { long.note($0.took * millisecond, now: $0.at * second) } == [nil, 0, nil, nil, 2, nil, 1, 0])
+    }
+}

@@ -1,0 +1,178 @@
+// Everything that a member may propose can be applied, also when another member has not checked it. An entry that cannot be applied
+// stops the member without changing its state, so that the member meets it again after a restart.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import TestSupport
+import Testing
+
+@testable import StateMachine
+
+@Suite struct ProposalTests {
+    /// As `Member` makes entries of what it is asked to propose.
+    private func entry(_ kind: UInt32, _ body: RawSpan, id: UInt64) -> Bytes {
+        var data: Bytes = []
+        InternalRaftRequest.append(to: &data, header: RequestHeader(id: id), kindField: kind, body: body)
+        return data
+    }
+
+    private func decoded<M: LoggedMessage>(_ type: M.Type, _ message: Bytes) -> (UInt32, Bytes)? {
+        (try? M(decoding: message)).map { (M.requestKind, $0.encoded()) }
+    }
+
+    /// What the API makes of a client's message; nil when it refuses it.
+    private func accepted(_ kind: UInt32, _ message: Bytes) throws -> Bytes? {
+        switch kind {
+        case RequestKind.put:
+            guard let put = try? CheckedPut(message.rawSpan) else { return nil }
+            return put.checked.withBody { Bytes($0) }
+        case RequestKind.deleteRange:
+            guard let delete = try? CheckedDelete(message.rawSpan) else { return nil }
+            return delete.checked.withBody { Bytes($0) }
+        case RequestKind.txn:
+            do throws(GRPCStatus) {
+                if let txn = try CheckedTxn(message.rawSpan, operationsMax: 128) { return txn.checked.withBody { Bytes($0) } }
+            } catch { return nil }
+            // Once more, without what nobody knows: now it is accepted or refused, and not said to hold more again.
+            let plain = try TxnRequest(decoding: message).encoded()
+            do throws(GRPCStatus) {
+                guard let txn = try CheckedTxn(plain.rawSpan, operationsMax: 128) else {
+                    Issue.record("encoded anew it holds more than its fields: \(Hexadecimal.encode(plain))")
+                    return nil
+                }
+                return txn.checked.withBody { Bytes($0) }
+            } catch { return nil }
+        case RequestKind.alarm:
+            guard let alarm = try? AlarmRequest(decoding: message), alarm.isMeaningful else { return nil }
+            return alarm.encoded()
+        default:
+            let type = try #require(StateMachine.loggedMessages[kind])
+            return decoded(type, message)?.1
+        }
+    }
+
+    @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1, 2])
+    func `what the API accepts can be applied by everybody`(seed: UInt64) throws {
+        var maker = MessageMaker(seed: seed)
+        let (proposer, other) = (try TestWorld(), try TestWorld(settings: TestWorld.settings(member: 9)))
+        let kinds: [(UInt32, MessageDescriptor)] =
+            [
+                (RequestKind.put, PutRequest.descriptor), (RequestKind.deleteRange, DeleteRangeRequest.descriptor),
+                (RequestKind.txn, TxnRequest.descriptor),
+            ] + StateMachine.loggedMessages.sorted { $0.key < $1.key }.map { ($0.key, $0.value.descriptor) }
+        var count = 0
+        for number in 0..<3_000 {
+            let (kind, descriptor) = kinds[Int.random(in: 0..<kinds.count, using: &maker.random)]
+            let message = maker.any(descriptor)
+            guard let body = try accepted(kind, message) else { continue }
+            count += 1
+            let data = entry(kind, body.rawSpan, id: UInt64(number + 1))
+            // What members say of themselves and of the cluster's version is no client's to ask for.
+            if kind == RequestKind.memberAttributesSet || kind == RequestKind.clusterVersionSet { continue }
+            let said = "seed \(seed), message \(number), kind \(kind): \(Hexadecimal.encode(message))"
+            let canApply = proposer.state.canApply(data.rawSpan)
+            #expect(canApply, "\(said)")
+            for applied in [proposer.apply(data: data, awaited: true).0, other.apply(data: data, awaited: false).0] {
+                if case .halt(let reason) = applied.effect { Issue.record("\(reason) \(said)") }
+            }
+        }
+        #expect(count > 1_000)
+        proposer.submit()
+        other.submit()
+        let (ours, theirs) = (TestWorld.dump(proposer.store.view()), TestWorld.dump(other.store.view()))
+        #expect(ours == theirs, "seed \(seed)")
+        _ = try proposer.restarted()
+    }
+
+    @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1])
+    func `an entry that ends a member leaves no trace, and would not have been passed on`(seed: UInt64) throws {
+        var maker = MessageMaker(seed: seed)
+        var (halts, refusals) = (0, 0)
+        let world = try TestWorld()
+        world.expectSuccess(.put(PutRequest(key: [1])))
+        for number in 0..<Effort.count(5_000, quickly: 1_000) {
+            var data = maker.whole(InternalRaftRequest.descriptor)
+            if maker.random.chance(1, in: 2) { data = maker.spoiled(data) }
+            let canApply = world.state.canApply(data.rawSpan)
+            world.submit()
+            let (index, before) = (world.state.appliedIndex, TestWorld.dump(world.store.view()).count)
+            let (applied, _) = world.apply(data: data, awaited: false)
+            let said = "seed \(seed), entry \(number): \(Hexadecimal.encode(data))"
+            guard case .halt = applied.effect else {
+                if !canApply { refusals += 1 }
+                continue
+            }
+            halts += 1
+            #expect(!canApply, "\(said)")
+            #expect(world.state.appliedIndex == index && !world.state.hasBatch, "\(said)")
+            #expect(TestWorld.dump(world.store.view()).count == before)
+        }
+        // Both happen; an entry without an id is refused only for the sake of others.
+        #expect(halts > Effort.count(100, quickly: 20) && refusals > 0, "\(halts) \(refusals)")
+    }
+
+    @Test func `nested transactions end at a bound of their own`() throws {
+        func nested(_ depth: Int) -> Bytes {
+            var txn = TxnRequest(success: [RequestOp(request: .requestPut(PutRequest(key: [1])))])
+            for _ in 1..<depth { txn = TxnRequest(success: [RequestOp(request: .requestTxn(txn))]) }
+            return txn.encoded()
+        }
+        let deepest = nested(WireReader.nestedTxnMax)
+        let facts = try RequestChecks.txn(deepest.rawSpan, operationsMax: .max)
+        #expect(facts.isExact)
+        #expect(throws: EtcdError.tooManyOps) {
+            try RequestChecks.txn(nested(WireReader.nestedTxnMax + 1).rawSpan, operationsMax: .max)
+        }
+        // A few bytes a level are enough for a message of some kilobytes.
+        var deep: Bytes = []
+        while deep.count < 30_000 {
+            var operation: Bytes = []
+            operation.appendWire(4, message: deep.rawSpan)
+            deep = []
+            deep.appendWire(2, message: operation.rawSpan)
+        }
+        #expect(throws: EtcdError.tooManyOps) { try RequestChecks.txn(deep.rawSpan, operationsMax: .max) }
+        // Members of other kinds may take more from their clients.
+        let world = try TestWorld()
+        let log = entry(RequestKind.txn, deep.rawSpan, id: 1)
+        let canApply = world.state.canApply(log.rawSpan)
+        #expect(!canApply)
+        #expect(world.apply(data: log, awaited: false).0.effect == .halt(.undecodableEntry(index: world.index)))
+    }
+
+    @Test func `a size in a view is that of the message`() throws {
+        var maker = MessageMaker(seed: 5)
+        for _ in 0..<500 {
+            let put = try PutRequest(decoding: maker.whole(PutRequest.descriptor)).encoded()
+            let putSize = try PutRequestView(decoding: put.rawSpan).encodedSize
+            let compare = try Compare(decoding: maker.whole(Compare.descriptor)).encoded()
+            let compareSize = try CompareView(decoding: compare.rawSpan).encodedSize
+            let txn = try TxnRequest(decoding: maker.whole(TxnRequest.descriptor)).encoded()
+            let txnSize = try TxnRequestView(decoding: txn.rawSpan).encodedSize
+            #expect([putSize, compareSize, txnSize] == [put.count, compare.count, txn.count])
+        }
+    }
+
+    @Test func `names that are no text: a user, a role, a restart`() throws {
+        let (latin, broken) = (AnyText([0x63, 0x61, 0x66, 0xe9]), AnyText([0xff]))
+        let world = try TestWorld()
+        for request: InternalRaftRequest.Kind in [
+            .authUserAdd(AuthUserAddRequest(name: "root", password: "p")),
+            .authUserGrantRole(AuthUserGrantRoleRequest(user: "root", role: "root")),
+            .authRoleAdd(AuthRoleAddRequest(name: latin)), .authUserAdd(AuthUserAddRequest(name: broken, password: "p")),
+            .authUserGrantRole(AuthUserGrantRoleRequest(user: broken, role: latin)),
+            .authRoleGrantPermission(
+                AuthRoleGrantPermissionRequest(name: latin, perm: Permission(permType: .readwrite, key: [1]))),
+            .authEnable(AuthEnableRequest()),
+        ] { world.expectSuccess(request) }
+        for world in [world, try world.restarted()] {
+            let who = Identity(user: broken.bytes, authRevision: world.state.auth.revision)
+            world.expectSuccess(.put(PutRequest(key: [1])), as: who)
+            world.expectFailure(.put(PutRequest(key: [2])), as: who, EtcdError.permissionDenied)
+            #expect(try world.state.auth.userRoles(name: broken) == [latin])
+            #expect(world.state.auth.roleList() == [latin])
+        }
+    }
+}

@@ -1,0 +1,148 @@
+// The file in which a member saves its index: it is good for one store, and for as long as everybody who writes there keeps it.
+
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Testing
+
+@Suite struct IndexFileTests {
+    let place = Workplace()
+
+    private func put(_ store: LMDBStore, _ keys: KeyValueStore, _ count: Int) {
+        let value = bytes("value")
+        for i in 0..<count {
+            let key = bytes("key/\(i)")
+            keys.beginWrite()
+            keys.put(key.rawSpan, value.rawSpan, lease: 0)
+            _ = keys.endWrite()
+        }
+        commit(store, keys)
+    }
+
+    private func commit(_ store: LMDBStore, _ keys: KeyValueStore) {
+        store.submit(keys.takeBatch())
+        store.waitUntilCommitted()
+        keys.batchCommitted(store.committedBatch)
+    }
+
+    /// Leaves a store with so many keys and its index, and returns its hash.
+    private func left(_ name: String, _ count: Int) throws -> StoreHash {
+        try LMDBStore.create(place(name))
+        let store = try LMDBStore.open(place(name))
+        let keys = try KeyValueStore(store)
+        put(store, keys, count)
+        let hash = try keys.hash(0)
+        keys.endTurn()
+        try store.saveIndex { keys.save([], to: $0) }
+        return hash
+    }
+
+    private func hasIndex(_ name: String) throws -> Bool { try LMDBStore.open(place(name)).savedIndex() != nil }
+
+    /// Opens the store, whose index must be taken from the file, and changes it. Returns its hash.
+    private func goneOn(_ name: String, _ hash: StoreHash, _ change: (LMDBStore, KeyValueStore) throws -> Void) throws -> StoreHash {
+        var options = StoreOptions()
+        options.keptIndexBytesMin = 0
+        let store = try LMDBStore.open(place(name), options)
+        let keys = try KeyValueStore(store)
+        #expect(!keys.hasReadAll)
+        #expect(try keys.hash(hash.revision).hash == hash.hash)
+        try change(store, keys)
+        defer { keys.endTurn() }
+        return try keys.hash(0)
+    }
+
+    @Test func `it is good for any number of starts, whatever is written`() throws {
+        var hash = try left("store", 100)
+        for round in 0..<6 {
+            hash = try goneOn("store", hash) { store, keys in
+                put(store, keys, 10 * round)
+                let (from, to) = (bytes("key/\(round)"), bytes("key/\(round + 1)"))
+                keys.beginWrite()
+                _ = keys.deleteRange(from.rawSpan, to.rawSpan)
+                _ = keys.endWrite()
+                commit(store, keys)
+                guard round % 2 == 1 else { return }
+                // After it the store alone does not tell of the deletions.
+                try keys.compact(keys.currentRevision)
+                while !keys.compactionStep(budget: 20) { commit(store, keys) }
+                commit(store, keys)
+            }
+        }
+        hash = try goneOn("store", hash) { _, _ in }
+        #expect(StoreExamination.run(place("store")).isGood)
+        // One that has read everything agrees.
+        #expect(unlink(place("store/index")) == 0)
+        let store = try LMDBStore.open(place("store"))
+        let keys = try KeyValueStore(store)
+        #expect(try keys.hasReadAll && keys.hash(0) == hash)
+        keys.endTurn()
+    }
+
+    @Test func `it can be written while the store goes on`() throws {
+        var hash = try left("store", 100)
+        hash = try goneOn("store", hash) { store, keys in
+            let file = try store.beginIndex()
+            var walk = keys.beginIndexWalk()
+            while !walk.isFinished {
+                keys.save(&walk, keysMost: 7) { _ in 0 }
+                put(store, keys, 3)
+            }
+            walk.take().write(to: file)
+            try file.finish()
+            let failure = Mutex<StoreError?>(nil)
+            store.use(file) { error in failure.withLock { $0 = error } }
+            store.waitUntilCommitted()
+            #expect(failure.withLock { $0 } == nil)
+            keys.keeps(walk)
+            put(store, keys, 5)
+        }
+        _ = try goneOn("store", hash) { _, _ in }
+    }
+
+    @Test(arguments: [false, true]) func `who writes without keeping it makes it useless`(usesIt: Bool) throws {
+        _ = try left("store", 100)
+        #expect(link(place("store/index"), place("kept")) == 0)
+        if usesIt {
+            // So small an index is good for one start.
+            let store = try LMDBStore.open(place("store"))
+            let keys = try KeyValueStore(store)
+            #expect(!keys.hasReadAll)
+            put(store, keys, 1)
+        } else {
+            let store = try LMDBStore.open(place("store"))
+            var batch = StoreBatch(number: 1)
+            batch.put(.meta, bytes("a"), bytes("b"))
+            store.submit(batch)
+            store.waitUntilCommitted()
+        }
+        #expect(access(place("store/index"), F_OK) != 0)
+        #expect(rename(place("kept"), place("store/index")) == 0)
+        #expect(try !hasIndex("store"))
+    }
+
+    @Test func `another store's and a damaged one are not taken`() throws {
+        let hash = try left("store", 100)
+        _ = try left("other", 100)
+        let file = place("store/index")
+        #expect(rename(file, place("kept")) == 0)
+        #expect(try !hasIndex("store"))
+        #expect(rename(place("other/index"), file) == 0)
+        #expect(try !hasIndex("store"))
+
+        // One bit somewhere in its middle.
+        #expect(rename(place("kept"), file) == 0)
+        let descriptor = open(file, O_RDWR)
+        var byte: UInt8 = 0
+        #expect(pread(descriptor, &byte, 1, 6000) == 1)
+        byte ^= 4
+        #expect(pwrite(descriptor, &byte, 1, 6000) == 1)
+        let store = try LMDBStore.open(place("store"))
+        let keys = try KeyValueStore(store)
+        #expect(try keys.hash(0) == hash)
+        keys.endTurn()
+        close(descriptor)
+    }
+}

@@ -1,0 +1,78 @@
+// After a process that crashed, data is read from the disk and not from the kernel's cache.
+
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Testing
+import WAL
+
+@Suite struct PageCacheTests {
+    let place = Workplace()
+
+    private func keptPages(_ path: String) -> Int {
+        let descriptor = open(path, O_RDONLY)
+        defer { close(descriptor) }
+        return PageCache.keptPages(descriptor)
+    }
+
+    @Test func `copies of a file are dropped, written or not, and the file is the same`() throws {
+        let path = place("file")
+        let bytes = [UInt8]((0..<1_000_003).map { UInt8(truncatingIfNeeded: $0 &* 31) })
+        let descriptor = open(path, O_RDWR | O_CREAT, 0o600)
+        #expect(bytes.withUnsafeBytes { write(descriptor, $0.baseAddress, $0.count) } == bytes.count)
+        close(descriptor)
+        #expect(keptPages(path) == 245)
+        #expect(try PageCache.forget(path) == 0)
+        // A file system in memory keeps all of it: it has nothing else.
+        let kept = keptPages(path)
+        #expect(kept == 0 || kept == 245)
+        #expect(try Disk.read(path) == bytes)
+    }
+
+    @Test func `only who left in order, since this boot and in this very folder, is believed`() throws {
+        let directory = DataDirectory(place("data"))
+        #expect(try !directory.prepare().wasLeftInOrder)
+        #expect(try !directory.prepare().wasLeftInOrder, "the one before was killed")
+        do {
+            let lock = try directory.prepare()
+            lock.leaveInOrder()
+            #expect(try Disk.read(directory.lockFile).isEmpty == false)
+        }
+        let note = try Disk.read(directory.lockFile)
+        #expect(try directory.prepare().wasLeftInOrder)
+        #expect(try !directory.prepare().wasLeftInOrder, "once")
+
+        let copy = DataDirectory(place("copy"))
+        _ = try copy.prepare()
+        try Disk.replace(copy.lockFile, with: note)
+        #expect(try !copy.prepare().wasLeftInOrder)
+    }
+
+    @Test func `pages that an old reader keeps from being used again are counted`() throws {
+        try LMDBStore.create(place("store"))
+        let store = try LMDBStore.open(place("store"))
+        func overwrite(_ rounds: ClosedRange<UInt64>) {
+            for round in rounds {
+                var batch = StoreBatch(number: round)
+                for i in 0..<50 { batch.put(.key, bytes("k\(i)"), [UInt8](repeating: UInt8(round), count: 4000)) }
+                store.submit(batch)
+                store.waitUntilCommitted()
+            }
+        }
+        overwrite(1...10)
+        #expect(store.pinnedBytes == 0)
+        let before = store.allocatedBytes
+        do {
+            let view = store.view()
+            overwrite(11...40)
+            #expect(store.pinnedBytes > 25 * 50 * 4000)
+            #expect(store.pinnedBytes + store.usedBytes > (store.allocatedBytes - before) * 9 / 10)
+            #expect(view.value(.key, bytes("k7")) == [UInt8](repeating: 10, count: 4000))
+        }
+        let largest = store.allocatedBytes
+        overwrite(41...60)
+        #expect(store.pinnedBytes == 0 && store.allocatedBytes == largest)
+    }
+}

@@ -1,0 +1,132 @@
+// The access log on disk: lines nobody can forge, found again from the end, and a disk that holds nobody up.
+
+import Glibc
+import JSON
+import Primitives
+import Testing
+
+@testable import Telemetry
+
+@Suite struct AccessLogTests {
+    private func folder() throws -> String {
+        var template = Array("/tmp/access-XXXXXX".utf8CString)
+        return try #require(unsafe mkdtemp(&template).map { unsafe String(cString: $0) })
+    }
+
+    /// One call on a page.
+    private func page(
+        _ verb: AccessKeys.Verb, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil, user: String = "",
+        failure: String = "", count: Int = 1
+    ) -> AccessPage {
+        var keys = AccessKeys()
+        keys.append(verb, Bytes(key.utf8).rawSpan, Bytes(end.utf8).rawSpan)
+        var record = AccessRecord(.put)
+        record.time = 1_800_000_000_123_456_789 + UInt64(revision) * 1_000_000
+        record.revision = revision
+        record.isChange = true
+        var page = AccessPage()
+        record.caller = page.add(caller: AccessLines.caller(certificate: certificate, address: "10.0.0.5:41234"))
+        for _ in 0..<count {
+            precondition(page.append(record, keys: keys, user: Bytes(user.utf8), failure: Bytes(failure.utf8)), "it has room")
+        }
+        return page
+    }
+
+    private func lines(_ pages: AccessPage...) -> Bytes {
+        var (lines, text) = (AccessLines(), Bytes())
+        for page in pages { lines.append(page, to: &text) }
+        return text
+    }
+
+    @Test func `what strangers choose forges no line and moves no terminal`() throws {
+        let forged = page(
+            .put, "/a\"}],\n\u{1b}[2J\\x41\u{7f}ä", 7, certificate: "root\",\"outcome\":\"ok", user: "eve\r\n{}", failure: "no\tway")
+        let text = lines(forged)
+        #expect(text.dropLast().allSatisfy { (0x20..<0x7f).contains($0) } && text.last == 0x0a)
+        let json = try JSONValue(parsing: text)
+        let key = try #require(json["keys"]?.array?.first?["put"]?.string)
+        #expect(AccessKeyText.key(key) == Bytes("/a\"}],\n\u{1b}[2J\\x41\u{7f}ä".utf8))
+        #expect(json["user"]?.string == "eve\\x0d\\x0a{}" && json["outcome"]?.string == "no\\x09way")
+        #expect(json["revision"]?.int64 == 7 && json["changed"]?.bool == true)
+    }
+
+    @Test func `times of one second differ by their milliseconds`() throws {
+        let text = lines(page(.put, "k", 0), page(.put, "k", 1))
+        let times = try text.split(separator: 0x0a).map { try JSONValue(parsing: Bytes($0))["ts"]?.string?.dropFirst(17).prefix(6) }
+        #expect(times == ["00.123", "00.124"])
+    }
+
+    /// Eight bytes are looked at together: each value at each place.
+    @Test func `every byte comes back as it was`() throws {
+        for byte in UInt8.min...UInt8.max {
+            for place in 0..<17 {
+                var key = Bytes(repeating: 0x61, count: 17)
+                key[place] = byte
+                let text = AccessKeyText.text(key)
+                #expect(text.utf8.allSatisfy { (0x20..<0x7f).contains($0) }, "\(byte) at \(place)")
+                let read = try JSONValue(parsing: "\"\(text)\"").string
+                #expect(read.flatMap(AccessKeyText.key) == key, "\(byte) at \(place)")
+            }
+        }
+    }
+
+    @Test func `the last change of a key is found, in whichever file it is`() throws {
+        let folder = try folder(), path = folder + "/access.log"
+        var rotation = LogRotation()
+        rotation.maxBackups = 9
+        let file = try RotatingFileSink(path, .json, rotation, bytesMax: 20_000)
+        for revision in Int64(1)...300 {
+            let key = revision == 20 ? "/secret" : revision == 30 ? "/a" : "/noise/\(revision)"
+            let change = page(revision == 30 ? .delete : .put, key, revision, end: revision == 30 ? "/b" : "")
+            file.write(lines: lines(change), at: change.time)
+        }
+        func found(_ revision: Int64, _ key: String) throws -> Int64? {
+            var search = AccessSearch(revision: revision, key: Bytes(key.utf8))
+            // So that lines lie across the borders.
+            search.blockBytes = 1_000
+            return try search.run(in: path).line?["revision"]?.int64
+        }
+        #expect(try found(20, "/secret") == 20)
+        #expect(try found(0, "/secret") == 20)
+        #expect(try found(0, "/abc") == 30, "gone with a range")
+        #expect(try found(0, "/b") == nil)
+        #expect(try found(20, "/other") == nil, "written before a restore, perhaps")
+        for revision in stride(from: Int64(31), through: 300, by: 1) {
+            #expect(try found(revision, "/noise/\(revision)") == revision)
+        }
+        #expect(try AccessSearch(revision: 1, key: []).run(in: path).since?.contains(":00.124") == true)
+        #expect(throws: (any Error).self) { try AccessSearch(revision: 1, key: []).run(in: folder + "/none") }
+    }
+
+    @Test func `records that a full disk does not take are counted`() throws {
+        let writer = try AccessWriter(to: "/dev/full", LogRotation())
+        writer.write(page(.put, "a", 1, count: 2))
+        writer.finish()
+        #expect(writer.lostCount == 2)
+    }
+
+    @Test func `nobody waits for a disk that stands still, and what was lost is told`() throws {
+        let path = try folder() + "/access.log"
+        try #require(unsafe mkfifo(path, 0o600) == 0)
+        let reader = unsafe open(path, O_RDONLY | O_NONBLOCK)
+        // It stays open: whoever writes to a pipe without a reader ends.
+        _ = fcntl(reader, F_SETFL, 0)
+        let writer = try AccessWriter(to: path, LogRotation())
+        // More lines than a pipe holds.
+        let batch = page(.put, String(repeating: "k", count: 1_000), 1, count: 60)
+        var written = 0
+        while writer.lostCount == 0 {
+            writer.write(batch)
+            written += 1
+            try #require(written < 1_000)
+        }
+        #expect(written > 100)
+        // Now it moves again.
+        var (text, buffer) = (Bytes(), Bytes(repeating: 0, count: 1 << 16))
+        while !String(decoding: text, as: UTF8.self).contains("\"lost\":60}") {
+            let count = unsafe read(reader, &buffer, buffer.count)
+            try #require(count > 0)
+            text = text.suffix(40) + buffer[..<count]
+        }
+    }
+}

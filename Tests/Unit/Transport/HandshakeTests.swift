@@ -1,0 +1,114 @@
+// Who is served first when more clients connect than there is time for, and what becomes of those who do not wait.
+
+import Glibc
+import Linux
+import Primitives
+import TestSupport
+import Testing
+import Transport
+
+@Suite struct HandshakeTests {
+    @Test func `a handshake that has begun is completed before the next one begins`() {
+        var line = HandshakeLine<String>()
+        line.add([(true, "a1"), (true, "b1"), (true, "c1")])
+        #expect(line.next() == "a1")
+        line.add([(true, "d1"), (false, "a2")])
+        #expect(line.next() == "a2")
+        #expect(line.next() == "b1")
+        line.add([(false, "b2"), (false, "a3")])
+        #expect((0..<5).map { _ in line.next() } == ["b2", "a3", "c1", "d1", nil])
+    }
+
+    @Test func `many who come at once are let in over several turns`() throws {
+        let loop = try EventLoop()
+        var (accepted, most, before) = (0, 0, 0)
+        let listener = try Listener(try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0], loop: loop) { descriptor in
+            close(descriptor)
+            accepted += 1
+        }
+        defer { listener.stop() }
+        let clients = try (0..<100).map { _ in try RawConnection(port: listener.address.port) }
+        loop.atEndOfTurn {
+            most = max(most, accepted - before)
+            before = accepted
+            if accepted == clients.count { loop.stop() }
+        }
+        loop.run()
+        #expect(most == Listener.acceptedMax)
+    }
+
+    @Test(arguments: [0, 1]) func `a client that breaks off during its handshake is forgotten at once`(loops: Int) throws {
+        let gate = Gate()
+        let server = TestServer(loops: loops, tls: { SlowSecurity(gate) })
+        defer { server.stop() }
+        defer { gate.open() }
+        let connection = try RawConnection(port: server.port)
+        connection.send([0x16])
+        #expect(gate.waitForArrivals(1))
+        connection.reset()
+        #expect(eventually { server.connections == 0 })
+    }
+
+    @Test func `a client that has given up before its turn is not served`() throws {
+        let gate = Gate()
+        let server = TestServer(tls: { SlowSecurity(gate) })
+        defer { server.stop() }
+        defer { gate.open() }
+        // All threads for handshakes are busy with these.
+        var patient: [RawConnection] = []
+        for _ in 0..<8 {
+            patient.append(try RawConnection(port: server.port))
+            patient.last?.send([0x16])
+        }
+        #expect(gate.waitForArrivals(min(8, sysconf(Int32(_SC_NPROCESSORS_ONLN)) - 1)))
+        try RawConnection(port: server.port).send([0x16])
+        gate.open()
+        #expect(gate.waitForArrivals(8))
+        patient = []
+        #expect(eventually { server.connections == 0 })
+        #expect(gate.arrivals == 8)
+    }
+}
+
+/// Nobody passes until it is open.
+private final class Gate: Sendable {
+    private let count = Mutex(0)
+    private let isOpen = BlockingQueue<Void>()
+
+    var arrivals: Int { count.withLock { $0 } }
+
+    func waitForArrivals(_ wanted: Int) -> Bool { eventually { arrivals == wanted } }
+
+    func pass() {
+        count.withLock { $0 += 1 }
+        _ = isOpen.takeAll()
+    }
+
+    func open() { isOpen.close() }
+}
+
+/// A handshake that takes as long as a test wants, and fails.
+private final class SlowSecurity: TransportSecurity {
+    private let gate: Gate
+
+    init(_ gate: Gate) { self.gate = gate }
+
+    func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool {
+        gate.pass()
+        return false
+    }
+
+    func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool { false }
+    func shutdown(cipher: inout [UInt8]) {}
+
+    let isEstablished = false
+    let isRevoked = false
+    let isDistrusted = false
+    let peerIsHost = false
+    let failure: String? = nil
+    let negotiatedProtocol: String? = nil
+    let peerCommonName: String? = nil
+    let peerIssuer: String? = nil
+    let shownCertificate: ShownCertificate? = nil
+    let requestedServerName: String? = nil
+}

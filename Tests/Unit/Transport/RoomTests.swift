@@ -1,0 +1,109 @@
+// Which connections and streams are closed when there is no room for all, in number or in memory.
+
+import Linux
+import Primitives
+import TestSupport
+import Testing
+import Transport
+
+@Suite struct RoomTests {
+    private func open(_ server: TestServer) throws -> RawConnection {
+        let connection = try RawConnection(port: server.port)
+        connection.greet()
+        _ = try connection.next(.settings)
+        return connection
+    }
+
+    private func fields(_ method: String) -> [(String, String)] {
+        [(":path", "/test.Echo/\(method)")] + Frame.grpcFields.filter { $0.0 != ":path" }
+    }
+
+    private func echo(_ connection: RawConnection, _ stream: UInt32) throws {
+        connection.send(.request(stream), .message(stream, [1]))
+        while try connection.next(.headers, .data).flags & Frame.endStream == 0 {}
+    }
+
+    @Test(arguments: [0, 1]) func `who never asked goes first, then who has no call, and nobody who has one`(loops: Int) throws {
+        var limits = GRPCServer.Limits()
+        limits.connectionsMax = 4
+        let server = TestServer(limits, loops: loops)
+        defer { server.stop() }
+        /// With a call that is never answered.
+        func openBusy(_ count: Int) throws -> RawConnection {
+            let connection = try open(server)
+            connection.send(.request(1, fields("Never")), .message(1, []))
+            #expect(server.probe.wait { $0.started == count })
+            return connection
+        }
+        let busy = try openBusy(1)
+        let idle = try open(server)
+        try echo(idle, 1)
+        let silent = [try open(server), try open(server)]
+        let newcomer = try open(server)
+        #expect(try silent[0].next(.goAway).be32(4) == 0, "told before it is closed")
+        try echo(newcomer, 1)
+        let others = [try openBusy(2), try openBusy(3), try openBusy(4)]
+        _ = try silent[1].next(.goAway)
+        _ = try idle.next(.goAway)
+        _ = try newcomer.next(.goAway)
+        #expect(throws: RawConnection.Ending.self, "everybody has a call") { try open(server) }
+        for connection in [busy] + others {
+            connection.send(Frame(.ping, [UInt8](repeating: 1, count: 8)))
+            _ = try connection.next(.ping)
+        }
+    }
+
+    @Test func `whoever holds most gives way to others, and not they to him`() throws {
+        var limits = GRPCServer.Limits()
+        limits.unfinishedBytesMax = 160_000
+        let server = TestServer(limits)
+        defer { server.stop() }
+        func begin(_ connection: RawConnection, _ stream: UInt32, _ size: Int) {
+            connection.send(
+                .request(stream), Frame(.data, stream: stream, [0] + Frame.be32(1_000_000) + [UInt8](repeating: 1, count: size)))
+        }
+        let (large, other, third) = (try open(server), try open(server), try open(server))
+        for i in 0..<7 { begin(large, UInt32(i) * 2 + 1, 11_000) }
+        try echo(large, 101)
+        for i in 0..<6 { begin(other, UInt32(i) * 2 + 1, 11_000) }
+        try echo(other, 101)
+        // More than is left.
+        third.send(.request(1), Frame(.data, stream: 1, [0] + Frame.be32(30_000) + [UInt8](repeating: 1, count: 16_000)))
+        third.send(Frame(.data, flags: Frame.endStream, stream: 1, [UInt8](repeating: 1, count: 14_000)))
+        #expect(try third.next(.data).stream == 1)
+        let refused = try large.next(.headers)
+        #expect(refused.flags & Frame.endStream != 0 && String(decoding: refused.payload, as: UTF8.self).contains("no room"))
+        // The other one still has all of its own.
+        other.send(Frame(.data, stream: 1, [UInt8](repeating: 1, count: 10_000)))
+        try echo(other, 103)
+    }
+
+    @Test func `what has begun to arrive has a time to be there`() throws {
+        var limits = GRPCServer.Limits()
+        limits.arrivalTimeout = 1_000_000
+        let server = TestServer(limits)
+        defer { server.stop() }
+        let connection = try open(server)
+        // A stream of messages may be silent; a call with one may not, nor may half a message.
+        connection.send(.request(1, fields("Chat")), .request(3), .request(5))
+        connection.send(Frame(.data, stream: 5, [0] + Frame.be32(100) + [1, 2, 3]))
+        let plain = [(":method", "POST"), (":scheme", "http"), (":path", "/echo"), (":authority", "a")]
+        connection.send(.request(7, plain), Frame(.data, stream: 7, [1, 2, 3]))
+        let body = try RawConnection(port: server.port)
+        body.send(Array("POST /echo HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nabc".utf8))
+        var ended: Set<UInt32> = []
+        while ended.count < 3 { ended.insert(try connection.next(.headers).stream) }
+        #expect(ended == [3, 5, 7])
+        #expect(body.readToEnd() == [])
+        connection.send(.message(1, [42]))
+        var answer = try connection.next(.data)
+        while answer.stream != 1 { answer = try connection.next(.data) }
+        #expect(answer.payload.last == 42)
+    }
+
+    @Test(arguments: [(65_536, 65_386, 65_486), (1_024, 874, 974), (300, 200, 267), (60, 40, 54)])
+    func `strangers leave descriptors to members, and both to the log`(_ limit: Int, _ strangers: Int32, _ members: Int32) {
+        #expect(DescriptorLimit.line(.strangers, of: limit) == strangers)
+        #expect(DescriptorLimit.line(.members, of: limit) == members)
+    }
+}
