@@ -178,7 +178,7 @@ final class MeasuredServer {
     var turns: [(bound: Double, count: Int)] {
         let page = Subprocess.run("/usr/bin/curl", ["-sS", "--noproxy", "*", "http://127.0.0.1:\(port)/metrics"])
         if page.status != 0 { fail("\(name) has no metrics: \(page.output)") }
-        return page.output.split(separator: "\n").filter { $0.hasPrefix("covey_turn_duration_seconds_bucket") }.map { line in
+        return page.output.split(separator: "\n").filter { $0.hasPrefix("covey_loop_iteration_duration_seconds_bucket") }.map { line in
             (Double(line.split(separator: "\"")[1]) ?? .infinity, line.split(separator: " ").last.flatMap { Int($0) } ?? 0)
         }
     }

@@ -63,7 +63,7 @@ def hang_up_at_a_member(stage):
     connection.shutdown(socket.SHUT_WR)
     until("the put waits", lambda: node.metric("etcd_server_proposals_pending") > pending)
     reset(connection)
-    iterations = increase(lambda: node.metric("covey_turn_duration_seconds_count"))
+    iterations = increase(lambda: node.metric("covey_loop_iteration_duration_seconds_count"))
     expect(iterations < 1000, "%d loop iterations without any request" % iterations)
     return "%d loop iterations" % iterations
 

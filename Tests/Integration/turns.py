@@ -3,7 +3,7 @@
 
     turns.py [--seconds N] [NAME...]            with --seconds, 10,000 keys for each; 100,000 without
 
-Each request must be spread over many turns of the member's thread (`covey_turn_duration_seconds`), and may add only a few megabytes to
+Each request must be spread over many loop iterations (`covey_loop_iteration_duration_seconds`), and may add only a few megabytes to
 its memory, however large the answer is. The length of the longest turn is printed, but not demanded: it depends on the machine.
 """
 
@@ -34,7 +34,7 @@ class Meter:
         self.node, self.keys, self.lines = node, keys, []
 
     def buckets(self):
-        found = re.findall(r'^covey_turn_duration_seconds_bucket\{le="(.*)"\} (\d+)', self.node.http("/metrics")[1], re.M)
+        found = re.findall(r'^covey_loop_iteration_duration_seconds_bucket\{le="(.*)"\} (\d+)', self.node.http("/metrics")[1], re.M)
         return [(float(bound), int(count)) for bound, count in found]
 
     def memory(self):

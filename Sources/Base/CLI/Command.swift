@@ -1,5 +1,5 @@
-// A command and its sub-commands as data. Parsing returns the path of names that was chosen ("endpoint status"), the options and
-// the arguments; the handlers belong to the program.
+// Describes a command and its sub-commands as data. Parsing returns the chosen command path ("endpoint status"), the options and the
+// arguments; the caller dispatches to its own handlers.
 
 package struct Command: Sendable {
     package var name: String
@@ -9,16 +9,16 @@ package struct Command: Sendable {
     package var summary: String
     package var description: String
     package var options: [Option]
-    /// Options of a group that every command below it takes too.
+    /// Options that all sub-commands of this group inherit.
     package var sharedOptions: [Option] = []
-    /// In the order of suggestions; listings are sorted by name.
+    /// Suggestions use this order; help sorts by name.
     package var commands: [Command]
     package var hidden: Bool
-    /// A word that makes the usage line of a command with options end in `[flags]`.
+    /// Whether the command can be run itself. False for a group that only contains sub-commands.
     package var runnable: Bool
-    /// The heading under which help lists it; empty: that of all commands.
+    /// The heading under which help lists this command; empty for the default heading.
     package var section = ""
-    /// How many words it must be given, where the parser already looks.
+    /// The exact number of positional arguments that the parser enforces; nil to leave the check to the handler.
     package var wordCount: Int?
 
     package init(
@@ -36,7 +36,7 @@ package struct Command: Sendable {
         self.runnable = commands.isEmpty
     }
 
-    /// Sub-commands that help lists, by name.
+    /// The visible sub-commands, sorted by name.
     package var listed: [Command] { commands.filter { !$0.hidden }.sorted { $0.name < $1.name } }
 
     /// The command at a path of exact names.
@@ -49,7 +49,7 @@ package struct Command: Sendable {
         return command
     }
 
-    /// Options that commands above the end of a path share with it: the root's own, then those of its groups.
+    /// The options that the command at `path` inherits: the root's options, then the shared options of each parent group.
     package func inheritedOptions(along path: [String]) -> [Option] {
         var inherited = options
         var command = self
@@ -61,7 +61,7 @@ package struct Command: Sendable {
         return inherited
     }
 
-    /// The commands with nothing below them, each with its path from here, sorted by path.
+    /// All visible leaf commands with their paths relative to this command, sorted by path.
     package func leaves(_ prefix: [String] = []) -> [(path: [String], command: Command)] {
         var found: [(path: [String], command: Command)] = []
         for command in commands where !command.hidden {

@@ -3,21 +3,21 @@
 // options.
 
 package struct ParsedCommand: Sendable {
-    /// Names from the root's child down, spelt out in full; empty for the root itself.
+    /// The full command names below the root; empty for the root itself.
     package var path: [String]
     package var command: Command
     package var values: OptionValues
     package var words: [String]
-    /// How many words stood before a `--`, when there was one.
+    /// The number of positional arguments before `--`; nil if there was no `--`.
     package var wordsBeforeDashes: Int?
 
     package var name: String { path.joined(separator: " ") }
 }
 
 package enum CommandLineFailure: Error, Sendable, CustomStringConvertible {
-    /// A word that names no sub-command of `root`; suggestions in the order of the definitions.
+    /// The argument is not a sub-command of `root`. Suggestions are in definition order.
     case unknownCommand(String, root: String, suggestions: [String])
-    /// A flag that does not exist or a value that is none. The command's usage is shown with it.
+    /// An unknown flag or an invalid value. The command's usage is shown with the message.
     case badFlag(message: String, path: [String], command: Command)
 
     package var description: String {
@@ -79,7 +79,7 @@ package struct CommandLineParser: Sendable {
         } catch {
             throw .badFlag(message: error.message, path: path, command: command)
         }
-        // A word after `--`.
+        // The argument came after `--`.
         if isStrict, !command.runnable, let word = flags.words.first { try refuse(word, asSubcommandOf: command, at: path) }
         if flags.values.bool("help") || !command.runnable { return .help(path: path, command: command) }
         if let count = command.wordCount, flags.words.count != count {
@@ -96,7 +96,8 @@ package struct CommandLineParser: Sendable {
                 wordsBeforeDashes: flags.wordsBeforeDashes))
     }
 
-    /// Throws unless the word can be an argument. Where both are possible, one that resembles a sub-command is taken for a typo.
+    /// Throws unless `word` can be a positional argument. If the command takes both sub-commands and arguments, a word that resembles a
+    /// sub-command is treated as a typo.
     private func refuse(_ word: String, asSubcommandOf command: Command, at path: [String]) throws(CommandLineFailure) {
         let names = command.commands.filter { !$0.hidden }.map(\.name)
         if command.commands.isEmpty { return }
@@ -129,7 +130,7 @@ package struct CommandLineParser: Sendable {
         return .help(path: path, command: command)
     }
 
-    /// The first word that is neither a flag nor the value of one. A flag nobody knows is taken to have a value.
+    /// The first argument that is neither a flag nor a flag's value. An unknown flag is assumed to take a value.
     private func firstWord(_ words: [String], for command: Command, at path: [String]) -> (Int, String)? {
         let known = options(of: command, at: path)
         var i = 0
@@ -189,7 +190,7 @@ package enum Suggestions {
         return same.isEmpty ? nearest(to: word, among: names) : same
     }
 
-    /// Insertions, deletions and replacements needed to turn one into the other.
+    /// The Levenshtein distance between the two strings.
     package static func distance(_ a: String, _ b: String) -> Int {
         let a = Array(a.utf8)
         let b = Array(b.utf8)

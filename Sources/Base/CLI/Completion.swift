@@ -1,4 +1,4 @@
-// Generates shell completion from the command tree. The script contains everything, so no program is started while a person types.
+// Generates shell completion from the command tree. The script is self-contained, so completing starts no process.
 
 package enum Shell: String, Sendable, CaseIterable { case bash, zsh, fish }
 

@@ -1,8 +1,8 @@
-// Reads options from the environment: every option has a variable `PREFIX_NAME`. Setting both the variable and the flag is an error
-// even when they agree, because nobody could tell which of the two was meant.
+// Reads options from the environment: every option has a variable `PREFIX_NAME`. Setting both the variable and the flag is an error even if
+// they agree, because it is ambiguous which one the user intended.
 
 package struct EnvironmentVariables: Sendable {
-    /// A message for the log or for stderr, in etcd's words.
+    /// A message for the log or for stderr, worded as in etcd.
     package enum Notice: Equatable, Sendable {
         case used(name: String, value: String)
         case unrecognized(name: String, value: String)
@@ -15,7 +15,7 @@ package struct EnvironmentVariables: Sendable {
         package var description: String {
             switch self {
             case .shadowed:
-                // The second closing bracket is in the text that people's tools match.
+                // The doubled closing parenthesis is in etcd's message, which scripts match.
                 "conflicting environment variable is shadowed by corresponding command-line flag "
                     + "(either unset environment variable or disable flag))"
             case .badValue(let variable, let value, let reason):
@@ -43,8 +43,8 @@ package struct EnvironmentVariables: Sendable {
 
     package mutating func remove(_ name: String) { entries.removeAll { $0.name == name } }
 
-    /// Fills the options that the command line left open. Several prefixes: the first one that is set wins, and setting two
-    /// is a conflict as with a flag.
+    /// Sets the options that the command line did not set. Setting an option under two prefixes is a conflict, like setting both a variable
+    /// and its flag.
     package func apply(
         prefixes: [String], to values: inout OptionValues, longReasons: Bool
     ) throws(Failure) -> [Notice] {

@@ -2,7 +2,7 @@
 // quoted strings and their error messages follow Go's standard library.
 
 package enum GoText {
-    /// Why a number or boolean was refused. Two different wordings are in use.
+    /// Why a number or boolean could not be parsed. Go's two flag packages word this differently.
     package enum NumberError: Error, Equatable, Sendable {
         case syntax, range
 

@@ -1,5 +1,5 @@
-// One option of a program: its name, the kind of its value, and its description. Parsers, help, manual pages, completion and
-// environment variables all use the same definition.
+// The definition of one command-line option: its name, value type and description. Parsers, help, manual pages, completion and environment
+// variables all use the same definition.
 
 package struct Option: Sendable {
     package enum Kind: Sendable {
@@ -20,9 +20,9 @@ package struct Option: Sendable {
     package var summary: String
     /// How help shows the default if it is not `defaultText`, for example `${name}.etcd`.
     package var shownDefault: String?
-    /// The word for the value in cobra's help, for example "string".
+    /// The heading under which the server's help and manual page list the option.
     package var group: String
-    /// Returns why a value is refused. The text follows the flag's name in the message.
+    /// Validates a value and returns the reason if it is invalid. The reason follows the flag's name in the error message.
     package var check: (@Sendable (String) -> String?)?
     /// The words that shell completion offers.
     package var choices: [String]
@@ -73,11 +73,11 @@ package enum OptionValue: Equatable, Sendable {
     case list([String])
 }
 
-/// Why a text is not a valid value for an option. The reason is worded as Go words it, once for each of the two flag packages.
+/// Why a string is not a valid value for an option, in the wording of each of Go's two flag packages.
 package struct ValueError: Error, Equatable, Sendable {
-    /// Go's flag package says: `parse error`.
+    /// The wording of Go's flag package: `parse error`.
     package var short: String
-    /// pflag says: `strconv.ParseInt: parsing "x": invalid syntax`.
+    /// The wording of pflag: `strconv.ParseInt: parsing "x": invalid syntax`.
     package var long: String
 }
 

@@ -13,7 +13,7 @@ package struct OptionValues: Sendable {
 
     package func option(_ name: String) -> Option? { options.first { $0.name == name } }
 
-    /// Adds options that the user could not set, but whose values will be read.
+    /// Adds options that the user cannot set, so that reading them returns their defaults.
     package mutating func know(_ more: [Option]) { options += more.filter { option($0.name) == nil } }
 
     /// Parses and stores a value. If the same source gives a list twice, both are joined.

@@ -5,7 +5,7 @@ package struct PlainUsage: Sendable {
     package var root: Command
     /// Headings for the commands of the root, in their order. Empty for a single list.
     package var sections: [String] = []
-    /// If true, the options of every command are only shown on a page of their own.
+    /// If true, global options are omitted here and shown only on a separate help page.
     package var leavesOutGlobals = false
 
     package init(root: Command) { self.root = root }

@@ -23,7 +23,7 @@ package struct MemberURL: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The host without brackets; empty for unix sockets.
     package var host: String { isUnix ? "" : HostPort.split(address)?.host ?? address }
     package var port: String { isUnix ? "" : HostPort.split(address)?.port ?? "" }
-    /// The file of a socket, which consists of the authority and the path.
+    /// The path of a unix socket: everything after `unix://`.
     package var socketPath: String { address + path }
 }
 
@@ -68,14 +68,14 @@ package enum URLList {
         return String(rest)
     }
 
-    /// Parses what all URLs have in common, whatever the scheme is.
+    /// Parses the generic URL syntax, independent of the scheme.
     private static func generic(_ text: String) throws(URLError) -> MemberURL {
         func refuse(_ reason: String) -> URLError { URLError("parse \(GoText.quote(text)): \(reason)") }
         if text.utf8.contains(where: { $0 < 0x20 || $0 == 0x7f }) {
             throw refuse("net/url: invalid control character in URL")
         }
         guard let scheme = try schemeEnd(text, refuse) else {
-            // Without a scheme, something like host:port is not allowed where a path would be.
+            // As in Go, the first path segment of a URL without a scheme must not contain a colon.
             let segment = text.prefix { $0 != "/" }
             if segment.contains(":") { throw refuse("first path segment in URL cannot contain colon") }
             return MemberURL(scheme: "", address: "", path: text)

@@ -1,5 +1,5 @@
-// Finds the end of the next JSON value in a stream, so that a body that arrives in pieces can be parsed value by value. It only
-// tracks brackets and strings; the reader decides whether the value is well formed.
+// Finds the end of the next JSON value in a stream, so that a body that arrives in chunks can be parsed value by value. It only tracks
+// brackets and strings; `JSONReader` decides whether the value is well formed.
 //
 //     buffer += chunk
 //     while let end = splitter.endOfValue(in: buffer) { parse(buffer[..<end]); buffer.removeFirst(end); … }
@@ -15,8 +15,8 @@ package struct JSONSplitter: Sendable {
 
     package init() {}
 
-    /// Returns the end of the first value in the buffer, or nil when it has not arrived yet. Then remove that many bytes and ask
-    /// again. No byte is read twice. A number or word without quotes ends at a blank, or at the end of the stream (`isLast`).
+    /// Returns the end offset of the first value in the buffer, or nil if the value is incomplete. Remove that many bytes before the next
+    /// call. No byte is scanned twice. An unquoted number or literal ends at white space, or at the end of the stream (`isLast`).
     package mutating func endOfValue(in buffer: Bytes, isLast: Bool = false) -> Int? {
         while scanned < buffer.count {
             let byte = buffer[scanned]

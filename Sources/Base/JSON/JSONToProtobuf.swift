@@ -6,8 +6,8 @@ import Primitives
 import Protobuf
 
 package enum JSONRules: Sendable {
-    /// The rules of the 3.5 releases. Of a repeated name the last one counts, and of two members of a oneof the later field. Names
-    /// of enums must be known, and base64 is standard and padded.
+    /// The rules of etcd 3.5: the last of duplicate names wins, and of two oneof members the higher field number wins. Enum names must be
+    /// known, and base64 must be standard and padded.
     case first
     /// The rules since 3.6: a field must not appear twice, unknown enum names are ignored, and base64 may use either alphabet, with
     /// or without padding.
@@ -19,7 +19,7 @@ private struct Once {
     private var fields: UInt64 = 0
     private var oneofs: UInt64 = 0
 
-    /// What was expected instead of another field.
+    /// Records the field. If it is a duplicate, returns the "expected" part of the error message.
     mutating func refusal(_ index: Int, _ field: FieldDescriptor, _ value: JSONValue) -> String? {
         precondition(index < 64)
         if fields & 1 << index != 0 { return "one value" }

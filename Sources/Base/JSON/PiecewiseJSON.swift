@@ -1,9 +1,10 @@
-// Converts an encoded message to the gateway's JSON while it arrives, in pieces that may be cut anywhere. Only a field that has not
-// arrived completely is kept, and of a message inside not even that:
+// Converts an encoded message to the gateway's JSON incrementally, from chunks that may be split at any byte. Only an incomplete scalar or
+// bytes field is buffered; an incomplete nested message is converted as it arrives:
 //
 //     header, kvs, kv|s, kvs, co|unt    ->    {"header":{...},"kvs":[{...},{...|...},{...}|],"count":"3"}
 //
-// The text is that of `JSONWriter.message` if fields come in the order of their numbers and none is packed, as in all large answers.
+// The output equals that of `JSONWriter.message` if the fields are in ascending order and none is packed, which holds for all large
+// responses.
 
 import Primitives
 import Protobuf
@@ -11,14 +12,14 @@ import Protobuf
 package struct PiecewiseJSON {
     private struct Open {
         let descriptor: MessageDescriptor
-        /// Where the message ends, counted from the first byte of all.
+        /// The offset at which the message ends, counted from the start of the input.
         let end: Int
-        /// The repeated field whose list is open.
+        /// The repeated field whose JSON array is currently open.
         var list: UInt32?
     }
 
     private var writer = JSONWriter(escapesHTML: true)
-    /// The message and those inside it that have begun.
+    /// The stack of unfinished messages, outermost first.
     private var open: [Open]
     private var kept: Bytes = []
     private var converted = 0
@@ -49,7 +50,7 @@ package struct PiecewiseJSON {
         return writer.bytes
     }
 
-    /// Writes the first field, or enters it. Returns how many bytes that took; nil when more are needed.
+    /// Converts the first field, or enters it if it is an incomplete message. Returns the bytes consumed; nil if more are needed.
     private mutating func field(_ bytes: RawSpan) throws(WireError) -> Int? {
         var at = 0
         guard let tag = Self.varint(bytes, &at), let number = Self.varint(bytes, &at) else { return nil }
@@ -87,7 +88,7 @@ package struct PiecewiseJSON {
         writer.endObject()
     }
 
-    /// Nil when its end has not arrived.
+    /// Returns nil if the varint is incomplete.
     private static func varint(_ bytes: RawSpan, _ at: inout Int) -> UInt64? {
         var reader = WireReader(bytes.extracting(at..<bytes.byteCount))
         guard let number = try? reader.bareNumber() else { return nil }

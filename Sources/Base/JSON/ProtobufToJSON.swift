@@ -24,7 +24,7 @@ extension JSONWriter {
         do {
             try self.message(message.encoded().rawSpan, as: M.descriptor, style: style)
         } catch {
-            unreachable("\(M.descriptor.name) does not read what it wrote: \(error)")
+            unreachable("\(M.descriptor.name) cannot decode its own encoding: \(error)")
         }
     }
 
@@ -66,7 +66,7 @@ extension JSONWriter {
             return
         }
         if case .message = field.kind, found.count > 1 {
-            // If a message appears in several pieces, they are merged by joining their bytes.
+            // If a message field occurs several times, the occurrences are merged by concatenating their bytes.
             var whole: Bytes = []
             for case .payload(let range) in found { whole.append(bytes.extracting(range)) }
             name(field.name)

@@ -1,27 +1,27 @@
-// Lets long work rest in the middle, wherever it is. It has a thread of its own, because only a thread can keep its calls and variables
-// until it goes on. But it never runs beside its owner: one of the two works, and the other one waits.
+// A coroutine backed by a thread, so that long work can be suspended at any call depth and keep its stack. The coroutine never runs
+// concurrently with its owner: while one runs, the other is blocked.
 //
-//     owner   ... goOn() ~~~~~~~~~~~ false, serves others, goOn() ~~~~~~~~ true
-//     work               ===== rest() ~~~~~~~~~~~~~~~~~~~~~~ ===== end
+//     owner       ... resume() ~~~~~~~ returns false, does other work, resume() ~~~~~~~ returns true
+//     coroutine                ===== yield() ~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~ ===== end
 //
-// So both may use the same data without locks, as long as neither leaves something half done when it hands over.
+// Both may therefore use the same data without locks, provided that the data is consistent at each handover.
 //
-// Who waits keeps its processor awake for the time that a slice takes, and lets others use it. A processor that has gone to sleep in a
-// virtual machine took up to 14 ms to wake, and there are two handovers for each slice.
+// The waiting thread spins with `sched_yield` for about one time slice before it sleeps. An idle CPU in a virtual machine took up to 14 ms
+// to wake, and each slice needs two handovers.
 
 import Primitives
 
 import struct Synchronization.Atomic
 
-// Safe to share: the two threads take turns, and whoever waits for its turn touches nothing.
+// Sendable because the two threads alternate, and the blocked thread accesses no state.
 @safe package final class AlternatingWork: @unchecked Sendable {
     private let toWork = Handover()
     private let toOwner = Handover()
     private var body: (() -> Void)?
-    /// Whether it is the work's turn. Code that both call learns from it who calls.
+    /// True while the coroutine runs. Code shared with the owner uses this to detect which of the two is calling.
     package private(set) var isWorking = false
 
-    /// The work begins with the first `goOn`.
+    /// The body starts at the first call of `goOn`.
     package init(name: String, _ body: @escaping () -> Void) {
         self.body = body
         let thread = BackgroundThread(name: name) { [self] in
@@ -33,7 +33,7 @@ import struct Synchronization.Atomic
         thread.detach()
     }
 
-    /// Lets the work go on until it rests or ends. True at the end. Must not be called after that.
+    /// Runs the coroutine until it yields or finishes. Returns true when it has finished, and must not be called again after that.
     package func goOn() -> Bool {
         isWorking = true
         toWork.give()
@@ -42,9 +42,9 @@ import struct Synchronization.Atomic
         return body == nil
     }
 
-    /// Called by the work: returns when the owner lets it go on.
+    /// Suspends the coroutine until its owner resumes it. Only the coroutine may call this.
     package func rest() {
-        invariant(isWorking, "only the work itself rests")
+        invariant(isWorking, "only the coroutine may yield")
         toOwner.give()
         toWork.wait()
     }
@@ -54,7 +54,7 @@ private final class Handover: Sendable {
     private static let awakeNanoseconds: UInt64 = 2_000_000
 
     private let queue = BlockingQueue<Void>()
-    /// Only a hint: the queue decides.
+    /// Only ends the spinning early; `queue` does the actual synchronization.
     private let isGiven = Atomic(false)
 
     func give() {

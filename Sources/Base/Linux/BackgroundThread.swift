@@ -1,4 +1,4 @@
-// A named thread that runs one function to its end, for helpers that block on a disk. Loops have threads of their own.
+// A named thread that runs one function to completion, for work that blocks, such as disk I/O.
 
 import CLinux
 import Glibc
@@ -18,16 +18,16 @@ package final class BackgroundThread: Sendable {
     /// Waits for the end of the body. Must be called at most once.
     package func join() { pthread_join(handle, nil) }
 
-    /// Nobody will wait for the thread, so it frees itself. Call this once, instead of `join`.
+    /// Lets the thread free its resources when it ends. Call this once, instead of `join`.
     package func detach() { pthread_detach(handle) }
 
-    /// From now on the calling thread runs only when others leave the processor free. For work that can wait.
+    /// Lowers the scheduling priority of the calling thread (nice 10), for work that is not urgent.
     package static func yieldToOthers() {
         // On Linux this applies to the thread, not to the process. If it fails, the thread keeps its priority.
         _ = setpriority(__priority_which_t(PRIO_PROCESS.rawValue), 0, 10)
     }
 
-    /// Lets a thread that waits for this processor go first, once. The server's unit allows this, but no change of priority.
+    /// Yields the CPU once. The server's systemd unit permits this system call, but does not permit changing the priority.
     package static func giveWay() { sched_yield() }
 
     fileprivate final class Start {
@@ -41,7 +41,7 @@ package final class BackgroundThread: Sendable {
     }
 }
 
-/// The one place where a thread gets back what it was started with.
+/// The thread's entry point. It takes back ownership of the boxed name and body.
 private func runThread(_ argument: UnsafeMutableRawPointer?) -> UnsafeMutableRawPointer? {
     guard let argument = unsafe argument else { return nil }
     let start = unsafe Unmanaged<BackgroundThread.Start>.fromOpaque(argument).takeRetainedValue()

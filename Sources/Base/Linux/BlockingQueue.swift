@@ -1,4 +1,5 @@
-// Passes work to a thread that does nothing else. The thread takes all waiting work at once, and is woken only when it sleeps.
+// A queue that passes work to one dedicated consumer thread. The consumer takes all pending work at once, and is signalled only if it is
+// asleep.
 
 import CLinux
 import Glibc
@@ -18,7 +19,7 @@ import Glibc
         unsafe arrived = .allocate(capacity: 1)
         unsafe drained = .allocate(capacity: 1)
         unsafe pthread_mutex_init(mutex, nil)
-        // The clock that nobody sets.
+        // Timed waits use the monotonic clock, which is not affected by changes to the system time.
         unsafe withUnsafeTemporaryAllocation(of: pthread_condattr_t.self, capacity: 1) { attributes in
             guard let attributes = attributes.baseAddress else { return }
             unsafe pthread_condattr_init(attributes)
@@ -46,8 +47,8 @@ import Glibc
         if wake { unsafe pthread_cond_signal(arrived) }
     }
 
-    /// Returns everything that waits, and sleeps while there is nothing. Nil when the queue is closed and empty. The previous
-    /// elements count as done with this call.
+    /// Returns all pending elements, and blocks while there are none. Returns nil when the queue is closed and empty. The call also marks
+    /// the previously returned elements as processed.
     package func takeAll() -> [Element]? {
         lock()
         defer { unlock() }
@@ -60,7 +61,7 @@ import Glibc
         return takeLocked()
     }
 
-    /// The same, but returns nothing when nothing has come for so many nanoseconds.
+    /// Like `takeAll()`, but returns an empty array if nothing arrives within the timeout.
     package func takeAll(atMost nanoseconds: UInt64) -> [Element]? {
         var time = BlockingQueue.time(after: nanoseconds)
         lock()
@@ -79,7 +80,7 @@ import Glibc
         return timespec(tv_sec: Int(end / 1_000_000_000), tv_nsec: Int(end % 1_000_000_000))
     }
 
-    /// Returns everything that waits without sleeping.
+    /// Returns all pending elements without blocking.
     package func takeWaiting() -> [Element] {
         lock()
         defer { unlock() }
@@ -100,7 +101,7 @@ import Glibc
         unlock()
     }
 
-    /// The same, for no longer than so many nanoseconds.
+    /// Like `waitUntilDone()`, with a timeout.
     package func waitUntilDone(atMost nanoseconds: UInt64) {
         var time = BlockingQueue.time(after: nanoseconds)
         lock()

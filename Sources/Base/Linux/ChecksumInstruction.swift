@@ -1,10 +1,10 @@
-// Most processors can make the checksums of the log themselves, five times as fast as with a table. What is in Core does not know the
-// machine, so it is told here.
+// Enables the CPU's CRC-32C instruction, which is five times as fast as the table. `CRC32C` is in a pure module and cannot detect CPU
+// features itself.
 
 import CLinux
 import Primitives
 
 package enum ChecksumInstruction {
-    /// For a program's first lines: before there is a second thread.
+    /// Call this at the start of `main`, before any other thread exists.
     package static func use() { unsafe CRC32C.instruction = covey_crc32c_instruction() }
 }

@@ -1,5 +1,5 @@
-// Runs another program to its end, with our output as its own. It starts with an empty standard input and with all signals
-// unblocked and at their defaults, whatever this process has set.
+// Runs a child process to completion. It inherits stdout and stderr, and starts with an empty stdin and with all signals unblocked and at
+// their defaults, whatever this process has set.
 
 import CLinux
 import Glibc
@@ -15,8 +15,8 @@ package enum ChildProcess {
         case killed(signal: Int32)
     }
 
-    /// Blocks until the program has ended. `environment`: whole lines of the form `NAME=value`. A program without a slash is
-    /// searched for in PATH.
+    /// Blocks until the process exits. `environment` contains lines of the form `NAME=value`. A command without a slash is searched for in
+    /// PATH.
     package static func run(_ words: [String], environment: [String]) throws(Failure) -> Outcome {
         guard let program = words.first, !program.isEmpty else { throw .notFound }
         var actions = unsafe posix_spawn_file_actions_t()

@@ -1,15 +1,15 @@
-// Asks an untrusted program a question. It runs for a short time, with an empty environment, as a user without any rights here.
-// Only its answer is kept; its standard error is discarded.
+// Runs an untrusted binary in a sandbox: with a timeout, with an empty environment, and as an unprivileged user. Its stdout is returned,
+// and its stderr is discarded.
 
 import CLinux
 import Glibc
 
 package enum ConfinedProcess {
-    /// No valid answer is longer.
+    /// Longer output is treated as invalid.
     private static let outputMax = 1 << 20
 
-    /// Blocks until the program has answered, but kills it after `seconds`. `user`: nil to run it as the current user, for
-    /// processes that are not root.
+    /// Blocks until the process finishes, but kills it after `seconds`. Callers that are not root pass nil for `user`, which runs the
+    /// binary as the current user.
     package static func ask(
         _ path: String, _ words: [String], user: (user: UInt32, group: UInt32)?, seconds: UInt64 = 10
     ) throws(SystemError) -> PipedProcess.Result {
@@ -30,9 +30,9 @@ package enum ConfinedProcess {
         guard process > 0 else { throw SystemError("start", path) }
         let end = Clock.monotonic() + seconds * 1_000_000_000
         let output = gather(pipeEnds[0], until: end)
-        // A program that has answered may take its time to end, but not more than it was given.
+        // After closing its output, the process may use the rest of the timeout to exit.
         while output != nil, Clock.monotonic() < end, covey_has_ended(process) == 0 { usleep(500) }
-        // The process has not been reaped yet, so its group still belongs to it. This also ends any processes that it has started.
+        // The process has not been reaped yet, so its process group ID cannot have been reused. This also kills its children.
         kill(-process, SIGKILL)
         var status: Int32 = 0
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
@@ -41,7 +41,7 @@ package enum ConfinedProcess {
             outcome: signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal), output: output ?? [])
     }
 
-    /// Reads up to the end; nil when that takes too long or there is too much.
+    /// Reads until EOF. Returns nil on timeout or if the output exceeds `outputMax`.
     private static func gather(_ descriptor: Int32, until end: UInt64) -> [UInt8]? {
         var output: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 65536)

@@ -1,25 +1,25 @@
-// Limits how many descriptors each part of the process may use. The kernel always gives out the lowest free number, so the number
-// shows how many are open. A part that closes every descriptor above a certain number can never use up those above it.
+// Reserves file descriptors so that connections cannot exhaust them. The kernel always allocates the lowest free number, so a descriptor's
+// number shows how many are open. A listener closes every connection whose descriptor is above its threshold.
 //
-//     0 ................. line of strangers ........ line of members ........ limit
-//       everybody         | members, log, store      | log, store, snapshots  |
+//     0 ................. client threshold ......... peer threshold ......... limit
+//       any use           | peers, WAL, store        | WAL, store, snapshots  |
 
 import Glibc
 
 package enum DescriptorLimit {
     /// The kinds of connections that a listener accepts.
     package enum Share: Sendable {
-        /// Connections from anybody who can reach the port.
+        /// Client connections, which anyone who can reach the port may open.
         case strangers
-        /// Connections from other members. Strangers can reach this port too, but the log does not depend on it.
+        /// Peer connections. Anyone may reach this port too, so some descriptors stay reserved for the WAL and the store.
         case members
     }
 
-    /// How many descriptors are kept free from strangers, as in etcd. With a small limit it is a third of it.
+    /// The number of descriptors that client connections cannot use, as in etcd. At most a third of the limit is reserved.
     private static let reservedMax = 150
 
-    /// Raises the soft limit to the hard one, and returns it. Services start with a low limit for the sake of old programs that
-    /// cannot handle more. Child processes inherit the new one.
+    /// Raises the soft limit to the hard limit and returns it. Services start with a low soft limit for compatibility with old software.
+    /// Child processes inherit the new limit.
     @discardableResult
     package static func raise() -> Int {
         var limit = get()
@@ -33,7 +33,7 @@ package enum DescriptorLimit {
 
     package static var current: Int { Int(clamping: get().rlim_cur) }
 
-    /// Connections of this kind are refused from this descriptor number on.
+    /// The descriptor number from which connections of this kind are refused.
     package static func line(_ share: Share, of limit: Int = current) -> Int32 {
         let reserved = min(reservedMax, limit / 3)
         return Int32(clamping: limit - (share == .strangers ? reserved : reserved / 3))

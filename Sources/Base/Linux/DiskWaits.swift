@@ -1,12 +1,12 @@
-// Tells a thread that it has had to wait while it read mapped memory. Nothing else shows that. The same read takes a microsecond when the
-// page is there, some ten when the system has to map it first, and up to a thousand when it comes from the disk.
+// Detects that a thread was blocked by page faults while reading mapped memory. A read takes a microsecond if the page is mapped, about ten
+// on a minor fault, and up to a thousand if the page comes from disk.
 
 import CLinux
 
 package struct DiskWaits {
-    /// Nothing worth knowing has happened in less time. So a busy thread mostly looks at the clock, and not at the system's counts.
+    /// A shorter interval cannot contain a significant stall. Checking the clock first avoids most `getrusage` calls.
     private static let nanosecondsMin: UInt64 = 150_000
-    /// So many pages that had to be mapped count as a wait.
+    /// This many minor faults count as a stall.
     private static let mappedMin = 8
 
     private var asked: (at: UInt64, turn: UInt64) = (0, 0)
@@ -14,7 +14,8 @@ package struct DiskWaits {
 
     package init() {}
 
-    /// Whether the calling thread has waited since it last asked. `turn`: any work maps some pages, so those of earlier turns say nothing.
+    /// Whether the calling thread has stalled since the previous call. Any work causes some minor faults, so they count only if the
+    /// previous call was in the same event-loop iteration.
     package mutating func hasNew(turn: UInt64) -> Bool {
         let (before, known) = (asked, faults)
         asked = (Clock.monotonic(), turn)

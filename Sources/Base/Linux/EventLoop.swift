@@ -1,16 +1,16 @@
-// The event loop of one thread: ready descriptors, expired timers, work posted by other threads, and, at the end of each turn,
-// hooks that flush what the turn produced. All functions except `post` and `stop` are called on its own thread.
+// A single-threaded epoll event loop. Each iteration handles ready descriptors, work posted by other threads and expired timers, and then
+// runs hooks that flush the iteration's output. All methods except `post` must be called on the loop's thread.
 //
-//     turn: epoll_wait -> handlers -> posted work -> timers -> end-of-turn hooks -> a slice of long work, if there is any
+//     epoll_wait -> handlers -> posted work -> timers -> end-of-iteration hooks -> one slice of long work, if any
 //
-// Registrations are kept in a slab, and the kernel returns their slot and generation. An event for a descriptor that was closed in
-// the same turn therefore finds nothing.
+// Registrations are kept in a slab, and epoll returns their slot and generation. A stale event for a descriptor that was closed earlier in
+// the same iteration is therefore ignored.
 
 import CLinux
 import Glibc
 
-/// Is called by a loop when its descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them.
-/// While a handler asks for neither reading nor writing, it is notified of a hang-up once, and again when it asks for either.
+/// Called by the loop when its descriptor is ready. Errors and hang-ups count as readable, so that the next read reports them. A handler
+/// that is interested in neither reading nor writing is notified of a hang-up once, and again when it enables either.
 package protocol EventHandler: AnyObject {
     func ready(readable: Bool, writable: Bool)
 }
@@ -42,15 +42,15 @@ package final class EventLoop {
     private var afterwards: [() -> Void] = []
     /// The slots that `serveUrgent` checks.
     private var urgent: [UInt32] = []
-    /// Called at the end of each turn with its duration in nanoseconds.
+    /// Called at the end of each iteration with its duration in nanoseconds.
     package var observeTurn: ((UInt64) -> Void)?
     private var running = false
     private var again = false
-    /// Which of the events that the kernel reported last were not served yet.
+    /// The events from the last `epoll_wait` that have not been handled yet.
     private var reported = 0..<0
-    /// How many turns have begun.
+    /// The number of iterations started so far.
     package private(set) var turns: UInt64 = 0
-    /// The monotonic time at the start of this turn. It is cheap to read and exact enough for timeouts.
+    /// The monotonic time at the start of this iteration. It is cheap to read and exact enough for timeouts.
     package private(set) var now: UInt64 = Clock.monotonic()
 
     package init() throws(SystemError) {
@@ -98,15 +98,14 @@ package final class EventLoop {
         _ = covey_epoll_control(epoll, EPOLL_CTL_MOD, slot.descriptor, bits, registration.data)
     }
 
-    /// Marks a descriptor whose events cannot wait for the end of a long turn.
+    /// Marks a descriptor whose events must be handled even during a long iteration.
     package func markUrgent(_ registration: Registration) {
         guard isCurrent(registration), !slots[Int(registration.slot)].isUrgent else { return }
         slots[Int(registration.slot)].isUrgent = true
         urgent.append(registration.slot)
     }
 
-    /// Reads from urgent descriptors in the middle of a turn, and does nothing else. Their handlers must tolerate being called
-    /// during any other work.
+    /// Handles only the urgent descriptors, in the middle of an iteration. Their handlers must tolerate being called during any other work.
     package func serveUrgent() {
         guard !urgent.isEmpty else { return }
         let slots = urgent
@@ -152,22 +151,22 @@ package final class EventLoop {
 
     package func cancel(_ timer: TimerID) { timers.cancel(timer) }
 
-    // MARK: Turns
+    // MARK: Iterations
 
-    /// The hooks are called at the end of each turn, in the order in which they were added.
+    /// Adds a hook that runs at the end of every iteration. Hooks run in the order in which they were added.
     package func atEndOfTurn(_ hook: @escaping () -> Void) { hooks.append(hook) }
 
-    /// Runs `body` once after everything else in this turn. This allows long work in slices: when `body` calls this again, the next
-    /// slice runs in the next turn, which starts at once.
+    /// Runs `body` once, last in this iteration. This allows long work in slices: if `body` calls this again, the next slice runs in the
+    /// next iteration, which starts immediately.
     package func afterTurn(_ body: @escaping () -> Void) { afterwards.append(body) }
 
-    /// Starts the next turn at once instead of waiting for an event.
+    /// Starts the next iteration immediately instead of waiting for an event.
     package func turnAgain() { again = true }
 
     /// Runs `body` on the loop. May be called from any thread; the order is kept.
     package func post(_ body: @escaping @Sendable () -> Void) { mailbox.post(body) }
 
-    /// Ends `run` after the current turn. Must be called on the loop's thread.
+    /// Ends `run` after the current iteration. Must be called on the loop's thread.
     package func stop() { running = false }
 
     package func run() {
@@ -186,8 +185,8 @@ package final class EventLoop {
         var posted = false
         while let i = reported.first {
             if i & 3 == 3, Clock.monotonic() &- now > Self.eventNanoseconds {
-                // When a member comes back, hundreds of clients may connect at once. The rest comes first in the next turn: if the kernel
-                // were asked again, it would name those in front again that have sent more meanwhile.
+                // After a restart, hundreds of clients may connect at once. The remaining events are handled first in the next iteration:
+                // calling `epoll_wait` again would favor the connections that were just served.
                 serveUrgent()
                 posted = true
                 break
@@ -214,7 +213,7 @@ package final class EventLoop {
     }
 
     private static let eventsMax = 512
-    /// After this long the hooks run, even though more descriptors are ready.
+    /// The time budget for event handlers in one iteration. After it the hooks run, even if more descriptors are ready.
     private static let eventNanoseconds: UInt64 = 5_000_000
 
     private func runAfterwards() {

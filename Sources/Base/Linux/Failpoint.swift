@@ -1,16 +1,16 @@
-// Places where a test can make the disk fail or the process die. They are always compiled in, so that the tested program is the
-// shipped one. An unused place costs one load and a branch beside a system call.
+// Points at which a test can inject a disk error or a crash. They are always compiled in, so that tests run the binary that ships. An
+// inactive failpoint costs one load and one branch, next to a system call.
 //
 // They are set through the environment, or by `arm` with the same text:
 //
 //   COVEY_FAILPOINTS="log.sync=exit@3;log.write=short:100@2;store.commit=error:ENOSPC@5+;snap.save=delay:20"
 //
-//   place=action        at the first time
-//   place=action@N      at the Nth time only
-//   place=action@N+     from the Nth time on
+//   place=action        on the first hit
+//   place=action@N      on the Nth hit only
+//   place=action@N+     from the Nth hit on
 //
-// Actions: exit (the process ends at once, as kill -9), error:EIO and error:ENOSPC, short:BYTES (a write takes only so
-// many bytes and then the disk is full), delay:MILLISECONDS.
+// Actions: exit (the process ends immediately, as with kill -9), error:EIO, error:ENOSPC, short:BYTES (only that many bytes are written,
+// and then the disk is full), delay:MILLISECONDS.
 
 import CLinux
 import Glibc
@@ -80,7 +80,7 @@ package enum Failpoint: Int, CaseIterable, Sendable {
         }
     }
 
-    /// Activates the failpoints in the text in addition to the active ones. Throws a text that names the invalid part.
+    /// Activates the failpoints in `text`, in addition to those already active. The error names the invalid part.
     package static func arm(_ text: String) throws(FailpointSyntax) { try Failpoints.shared.arm(text) }
 
     package static func disarmAll() { Failpoints.shared.disarmAll() }

@@ -1,9 +1,8 @@
-// Releases mapped pages of files that the process no longer needs. Such pages count as its memory, although the system also has
-// them in its cache. This is useful after reading through a large file, or after the start, when most of the program will not run
-// again. Pages that are needed later come back from the cache.
+// Drops file-backed pages from this process's resident set; they stay in the kernel's page cache. This is useful after scanning a large
+// file, and after startup, when most of the code will not run again. Pages that are needed later are faulted back in.
 //
-// Invariant: only mappings that nobody can have written to are released (shared read-only ones of files, and the program's own
-// code), so their pages equal the file. The caller makes sure that the mapping neither ends nor moves meanwhile.
+// Invariant: only read-only mappings are dropped (shared file mappings and executable code), so their pages equal the file. The caller must
+// ensure that the mapping is not unmapped or moved during the call.
 
 import Glibc
 
@@ -11,7 +10,7 @@ package enum MappedPages {
     package enum Kind: String {
         /// A file that is read through memory mapping.
         case data = "r--s"
-        /// A program or a library.
+        /// An executable or a shared library.
         case code = "r-xp"
     }
 

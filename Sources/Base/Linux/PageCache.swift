@@ -1,13 +1,13 @@
-// Makes sure that a file is read from the disk and not from memory. When the kernel cannot write a page, it reports the error once,
-// to whoever syncs, and then treats the page as written. Readers would see data that the disk never got. A process that reads
-// another one's file therefore drops the cached pages first.
+// Evicts a file from the page cache, so that it is read from disk. After a failed writeback, the kernel reports the error once, to the
+// process that syncs, and then marks the page clean. Readers would see data that never reached the disk, so a process that reads a file
+// written by another one evicts it first.
 
 import CLinux
 import Glibc
 
 package enum PageCache {
-    /// Writes pending data and drops every cached copy. Throws when the disk refuses; the lost data was never synced. Returns how
-    /// many pages stayed in memory nevertheless.
+    /// Syncs the file and evicts its cached pages. Throws if the sync fails; the data that is lost then was never acknowledged as synced.
+    /// Returns the number of pages that remain cached.
     @discardableResult
     package static func forget(_ path: String) throws(SystemError) -> Int {
         let descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
@@ -16,11 +16,11 @@ package enum PageCache {
         guard fdatasync(descriptor) == 0 else { throw SystemError("fdatasync", path) }
         let code = posix_fadvise(descriptor, 0, 0, POSIX_FADV_DONTNEED)
         guard code == 0 else { throw SystemError("fadvise", path, code: code) }
-        // In a file system in memory, there is nothing else than these copies.
+        // On an in-memory file system the cached pages are the only copy, so they are not counted.
         return unsafe memoryFileSystems.contains(covey_file_system(path)) ? 0 : keptPages(descriptor)
     }
 
-    /// The ids of tmpfs and ramfs.
+    /// The magic numbers of tmpfs and ramfs.
     private static let memoryFileSystems: Set<UInt32> = [0x0102_1994, 0x8584_58f6]
 
     /// The number of a file's pages that are in memory.

@@ -1,4 +1,4 @@
-// Runs another program to its end with a short text as its standard input, and collects its output. Its standard error is ours.
+// Runs a child process to completion with a short input on stdin, and collects its stdout. It inherits stderr.
 
 import CLinux
 import Glibc
@@ -7,21 +7,21 @@ package enum PipedProcess {
     package struct Result: Sendable {
         package var outcome: ChildProcess.Outcome
         package var output: [UInt8]
-        /// The program took too long, and was ended for that.
+        /// The process was killed because it exceeded its timeout.
         package var isLate = false
     }
 
-    /// How many bytes fit into a pipe before anybody reads them.
+    /// The input must fit into the pipe buffer, because it is written before any output is read.
     private static let inputMax = 60_000
-    /// How much output is kept of a program with a time limit.
+    /// The maximum output that is kept from a process with a timeout.
     private static let outputMax = 1 << 20
-    /// The time between the request to end and the kill.
+    /// The time between SIGTERM and SIGKILL.
     private static let grace: UInt64 = 2_000_000_000
 
-    /// Blocks until the program has ended. A program without a slash is searched for in PATH.
+    /// Blocks until the process exits. A command without a slash is searched for in PATH.
     ///
-    /// `nanoseconds`: the time limit, after which the program is ended together with everything it has started. Within the limit,
-    /// only its own end counts. Anything that it leaves running in the background may continue, but its output is ignored.
+    /// `nanoseconds` is the timeout, after which the whole process group is killed. If the process itself exits in time, its background
+    /// children may keep running, but their output is ignored.
     package static func run(_ words: [String], input: [UInt8], within nanoseconds: UInt64? = nil) throws(SystemError) -> Result {
         guard let program = words.first, input.count <= inputMax else {
             throw SystemError("exec", words.first ?? "", code: EINVAL)
@@ -40,7 +40,7 @@ package enum PipedProcess {
         close(up[1])
         defer { close(up[0]) }
         signal(SIGPIPE, SIG_IGN)
-        // A program that does not read its input says so by its exit code.
+        // Write errors are ignored: if the process did not read its input, its exit code reports the failure.
         _ = unsafe input.withUnsafeBytes { unsafe write(down[1], $0.baseAddress, $0.count) }
         close(down[1])
         let (output, isLate) = end.map { gather(up[0], of: process, until: $0) } ?? (gather(up[0]), false)
@@ -52,7 +52,7 @@ package enum PipedProcess {
             outcome: signal == 0 ? .exited(status >> 8 & 0xff) : .killed(signal: signal), output: output, isLate: isLate)
     }
 
-    /// `isGroup`: the program gets its own process group, so that it can be ended with everything it has started.
+    /// `isGroup` gives the process its own process group, so that it can be killed together with its children.
     private static func start(
         _ words: [String], _ program: String, input: Int32, output: Int32, isGroup: Bool
     ) throws(SystemError) -> pid_t {
@@ -99,7 +99,7 @@ package enum PipedProcess {
         var buffer = [UInt8](repeating: 0, count: 65536)
         var isOpen = true
         while Clock.monotonic() < end {
-            // Read first, because everything that the program wrote is in the pipe by then.
+            // Check for exit before reading, because all output of an exited process is already in the pipe.
             let hasEnded = covey_has_ended(process) != 0
             var wish = pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0)
             guard isOpen, unsafe poll(&wish, 1, hasEnded ? 0 : 20) > 0 else {
@@ -114,7 +114,7 @@ package enum PipedProcess {
         return (output, true)
     }
 
-    /// The process has not been reaped yet, so its group still belongs to it.
+    /// The process has not been reaped yet, so its process group ID cannot have been reused.
     private static func stop(_ process: pid_t) {
         kill(-process, SIGTERM)
         let end = Clock.monotonic() + grace

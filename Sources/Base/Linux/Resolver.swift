@@ -1,6 +1,6 @@
-// Resolves names for a loop. The system's resolver blocks, so it runs on a thread of its own, which starts with the first name; an
-// address needs none. While the resolver is busy with a name, others who ask for it get the last known address. A resolver that
-// hangs therefore does not cut off members whose addresses have not changed.
+// Resolves host names for an event loop. `getaddrinfo` blocks, so it runs on a separate thread, which is started on first use; literal
+// addresses do not need it. While a lookup is pending, further requests for that name get the last known addresses, so a hanging DNS server
+// does not cut off members whose addresses have not changed.
 
 import CLinux
 import Glibc
@@ -22,7 +22,7 @@ package final class Resolver {
 
     deinit { queue?.close() }
 
-    /// For an address, `done` is called immediately; for a name, in a later turn.
+    /// `done` is called immediately for a literal address, and in a later loop iteration for a name that needs a lookup.
     package func resolve(host: String, port: String, _ done: @escaping (Answer) -> Void) {
         if let address = SocketAddress.literal(host: host, port: port) { return done(.success([address])) }
         let name = Name(host: host, port: port)
@@ -59,7 +59,7 @@ package final class Resolver {
 
     private func start() -> BlockingQueue<@Sendable () -> Void> {
         let queue = BlockingQueue<@Sendable () -> Void>()
-        // Nobody waits for the end of this thread. A query may hang for half a minute, but holds nothing that must be saved.
+        // The thread is never joined. A query may hang for half a minute, but it holds no state that must be saved.
         BackgroundThread(name: "resolver") {
             while let tasks = queue.takeAll() { for task in tasks { task() } }
         }.detach()

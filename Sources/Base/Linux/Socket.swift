@@ -30,8 +30,8 @@ package enum Socket {
         return descriptor
     }
 
-    /// Starts to connect. When the socket becomes writable, `pendingError` tells the result. `from` is the address of this host to use,
-    /// if it is of the same kind; without it, the kernel chooses one.
+    /// Starts a non-blocking connect. When the socket becomes writable, `pendingError` returns the result. `from` is the local address to
+    /// bind if it has the same address family; otherwise the kernel chooses one.
     package static func connect(_ address: SocketAddress, from own: SocketAddress? = nil) throws(SystemError) -> Int32 {
         let descriptor = try make(address)
         if !address.isUnix { prepare(descriptor) }
@@ -67,7 +67,7 @@ package enum Socket {
         return unsafe poll(&entry, 1, 0) > 0
     }
 
-    /// Switches off delays, and lets the kernel notice dead peers within about a minute.
+    /// Disables Nagle's algorithm, and enables TCP keepalive so that dead peers are detected within about a minute.
     package static func prepare(_ descriptor: Int32) {
         set(descriptor, Int32(IPPROTO_TCP), TCP_NODELAY, 1)
         set(descriptor, SOL_SOCKET, SO_KEEPALIVE, 1)
@@ -95,8 +95,7 @@ package enum Socket {
         return descriptor
     }
 
-    /// Removes the socket file of a process that has ended, because it would prevent listening. If the socket still answers, it is
-    /// kept.
+    /// Removes a stale unix socket file, which would make `bind` fail. A socket that still accepts connections is kept.
     private static func removeStale(_ address: SocketAddress) {
         let probe = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
         guard probe >= 0 else { return }

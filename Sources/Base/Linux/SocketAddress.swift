@@ -29,7 +29,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         try resolve(host: host, port: port, flags: passive ? AI_PASSIVE : 0)
     }
 
-    /// The address of a host given as an address; nil for a name. Never blocks.
+    /// Parses a literal IP address; nil for a host name. Never blocks.
     package static func literal(host: String, port: String) -> SocketAddress? {
         // If this fails, the host is a name or invalid, and the real lookup will show which.
         (try? resolve(host: host, port: port, flags: AI_NUMERICHOST))?.first
@@ -73,7 +73,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         }
     }
 
-    /// Whether no other host can be reached from here: the address is a loopback one, or unspecified.
+    /// Whether this is a loopback, unspecified or unix address, from which no other host can be reached.
     package var isOnlyOfThisHost: Bool {
         switch family {
         case AF_INET: storage[4] == 127 || storage[4] == 0
@@ -82,7 +82,7 @@ package struct SocketAddress: Sendable, Equatable, CustomStringConvertible {
         }
     }
 
-    /// The name that the resolver knows for this address; nil when there is none. Blocks.
+    /// Does a reverse DNS lookup; nil if the address has no name. Blocks.
     package func reverseName() -> String? {
         var host = [CChar](repeating: 0, count: 1025)
         let result = unsafe withKernelForm { address, length in unsafe covey_host_name(address, length, &host, 1025) }

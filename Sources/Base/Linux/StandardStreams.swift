@@ -5,7 +5,7 @@ import CLinux
 import Glibc
 
 package enum StandardStreams {
-    /// Writes everything. False when nobody reads any more.
+    /// Writes all bytes. Returns false on an error, such as a closed pipe.
     @discardableResult
     package static func write(_ descriptor: Int32, _ bytes: [UInt8]) -> Bool {
         var done = 0
@@ -37,7 +37,7 @@ package enum StandardStreams {
         guard isatty(0) == 1, unsafe tcgetattr(0, &settings) == 0 else { return body() }
         var silent = settings
         silent.c_lflag &= ~tcflag_t(ECHO)
-        // Keeps what was typed before, because a program at the other end of a terminal does not wait for the question.
+        // TCSADRAIN keeps pending input, because a script that drives the terminal may send the password before the prompt.
         unsafe tcsetattr(0, TCSADRAIN, &silent)
         defer { unsafe tcsetattr(0, TCSADRAIN, &settings) }
         return body()

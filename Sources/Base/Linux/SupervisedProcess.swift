@@ -1,6 +1,5 @@
-// A program that this one started, with its output in a file. It has a process group of its own, so that Ctrl-C at the terminal
-// reaches only us and we can end it in an orderly way. The child itself makes sure that it ends with us in any case: see
-// `endWithParent`.
+// A long-running child process whose output goes to a file. It has its own process group, so that Ctrl-C reaches only the parent, which can
+// then stop it cleanly. The child calls `endWithParent` so that it never outlives the parent.
 
 import CLinux
 import Glibc
@@ -20,7 +19,7 @@ package struct SupervisedProcess: Sendable, Equatable {
 
     package let id: pid_t
 
-    /// `words` begins with the program's name. Its output is appended to `log`.
+    /// `words` is the complete argv, including argv[0]. The output is appended to `log`.
     package static func start(_ program: String, _ words: [String], log: String) throws(SystemError)
         -> SupervisedProcess
     {
@@ -67,7 +66,7 @@ package struct SupervisedProcess: Sendable, Equatable {
         return getppid() == parent
     }
 
-    /// Replaces the program of this process. Returns only on failure, with the reason.
+    /// Replaces this process's image with `execv`. Returns only on failure.
     package static func become(_ program: String, _ words: [String]) -> SystemError {
         var arguments = unsafe words.map { unsafe strdup($0) } + [nil]
         unsafe execv(program, &arguments)

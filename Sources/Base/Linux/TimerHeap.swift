@@ -1,6 +1,6 @@
-// The deadlines of one loop, in a binary heap of (deadline, slot). Cancelling empties the slot, and the heap entry is dropped when
-// it comes up. It is meant for tens of thousands of timers that mostly fire. Requests do not have a timer each; they are swept
-// regularly instead.
+// The timers of one event loop, in a binary heap of (deadline, slot). Cancelling empties the slot, and the heap entry is dropped when it
+// reaches the top. The heap is sized for tens of thousands of timers that mostly fire. Request timeouts do not use it; they are found by a
+// periodic sweep.
 
 package struct TimerID: Equatable, Sendable {
     fileprivate var slot: Int32

@@ -10,7 +10,7 @@ package struct AnyText: Hashable, Sendable, ExpressibleByStringLiteral, CustomSt
     package init(stringLiteral text: String) { self.init(text) }
 
     package var isEmpty: Bool { bytes.isEmpty }
-    /// The text for people. It cannot be used for comparisons, because different bytes may look the same.
+    /// The text for display. Do not compare it, because different bytes may give the same text.
     package var description: String { String(repairing: bytes.rawSpan) }
 }
 

@@ -31,7 +31,7 @@ package enum Base64 {
         return decode(text.rawSpan, lenient: lenient)
     }
 
-    /// The same for bytes in memory, four digits at a time.
+    /// Decodes contiguous bytes, four characters at a time.
     package static func decode(_ text: RawSpan, lenient: Bool = false) -> [UInt8]? {
         var end = text.byteCount
         while end > 0, text[byte: end - 1] == 0x3d { end -= 1 }

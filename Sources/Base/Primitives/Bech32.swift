@@ -1,5 +1,4 @@
-// Bech32 (BIP 173) writes bytes as text with a prefix and a checksum, so that a mistyped letter is noticed. `age` writes its keys
-// this way.
+// Bech32 (BIP 173) encodes bytes as text with a prefix and a checksum that detects typos. `age` uses it for keys.
 
 package enum Bech32 {
     private static let alphabet = Array("qpzry9x8gf2tvdw0s3jn54khce6mua7l".utf8)
@@ -62,7 +61,7 @@ package enum Bech32 {
     }
 }
 
-/// The public half of a key pair, as `age` writes it. Files are sealed to it.
+/// The text form of an age public key (a recipient), to which files are encrypted.
 package enum RecipientText {
     /// The 32 bytes of an `age1...` key; nil for anything else.
     package static func key(_ text: String) -> [UInt8]? {
@@ -73,7 +72,7 @@ package enum RecipientText {
     package static func text(_ key: [UInt8]) -> String { Bech32.encode("age", key) }
 }
 
-/// The secret half: `AGE-SECRET-KEY-1...`.
+/// The text form of an age secret key (an identity): `AGE-SECRET-KEY-1...`.
 package enum IdentityText {
     package static func key(_ text: String) -> [UInt8]? {
         guard let (name, bytes) = Bech32.decode(text), name == "age-secret-key-", bytes.count == 32 else { return nil }

@@ -1,4 +1,4 @@
-// Finds a place in a sorted list by halving it.
+// Binary search in a sorted collection.
 
 extension RandomAccessCollection where Index == Int {
     /// The number of leading elements for which `condition` is true. After the first false it must stay false.

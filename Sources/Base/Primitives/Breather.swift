@@ -1,30 +1,30 @@
-// Lets long work pause for urgent work on the same thread. The work reports each item; after some hundred items, the owner of the
-// thread may do what cannot wait, above all send heartbeats to other members.
+// A cooperative yield point for long work on the event-loop thread. The work counts each item that it processes. Every 256 items, a
+// callback lets the thread do urgent work, above all send Raft heartbeats.
 //
 //     for key in keys {
 //         delete(key)
 //         breather.step()
 //     }
 //
-// Each item costs one subtraction. `pause` runs in the middle of the work, so it must not touch the data that the work is changing.
+// Each item costs one subtraction. `pause` runs in the middle of the work, so it must not access the data that the work is changing.
 //
-// Work that can stop and go on later counts its items in the same way. But a record that has to come from the disk costs a thousand times
-// what is counted for it, so such work also asks `hasWaitedForDisk` at each item, and stops at the first yes.
+// Resumable work counts its items in the same way. But a record that is read from disk costs a thousand times its counted weight, so such
+// work also calls `hasWaitedForDisk` for each item, and suspends as soon as that returns true.
 
 @usableFromInline
 package final class Breather {
-    /// This takes some tens of microseconds, whatever the items are.
+    /// The number of items between two callbacks. Processing them takes some tens of microseconds.
     @usableFromInline static let itemsMost = 256
 
-    /// Does nothing by default, for tools and tests.
+    /// The callback for urgent work. It does nothing by default, for tools and tests.
     package var pause: () -> Void = {}
     @usableFromInline var left = Breather.itemsMost
 
-    /// Answers whether this thread has waited for the disk since the last call. Never, by default.
+    /// Returns whether this thread has been blocked on the disk since the previous call. The default always returns false.
     package var lookAtDisk: () -> Bool = { false }
-    /// The cost of what was read from the store since then, in items.
+    /// The cost of the store reads since the last disk check, in items.
     @usableFromInline var unseenReads = 0
-    /// Two records that are looked up, or eight in a row.
+    /// The read cost that triggers a disk check: two point lookups, or eight sequential reads.
     @usableFromInline static var unseenReadsMost: Int { 64 }
 
     package init() {}
@@ -35,29 +35,29 @@ package final class Breather {
         if left <= 0 { rest() }
     }
 
-    /// For an item that costs as much as several.
+    /// Counts an item that costs as much as `items` ordinary ones.
     @inlinable @inline(__always)
     package func step(by items: Int) {
         left -= items
         if left <= 0 { rest() }
     }
 
-    /// A record was looked up in the store. There is no pause here, but the next one comes sooner.
+    /// Counts a point lookup in the store. This does not yield, but brings the next yield closer.
     @inlinable @inline(__always)
     package func noteLookUp() {
         left &-= 32
         unseenReads &+= 32
     }
 
-    /// A record was read that follows the one before. The system reads ahead, and most are on the same page.
+    /// Counts a sequential read. It is cheap, because the kernel reads ahead and most neighboring records share a page.
     @inlinable @inline(__always)
     package func noteNextRecord() { unseenReads &+= 8 }
 
-    /// Costs one comparison unless several records were read since it was last asked.
+    /// Whether the thread has been blocked on the disk. Costs one comparison unless several records were read since the last check.
     @inlinable @inline(__always)
     package func hasWaitedForDisk() -> Bool { unseenReads >= Breather.unseenReadsMost && look() }
 
-    /// The same without regard to what was noted.
+    /// Checks for a disk stall now, however few reads were counted.
     @usableFromInline
     package func look() -> Bool {
         unseenReads = 0

@@ -1,20 +1,20 @@
-// CRC-32C (Castagnoli), used by the log, snapshot files and HashKV. It processes eight bytes a step, with the processor's instruction or
-// with a table, and can continue from one piece to the next. crc("123456789") == 0xE3069283.
+// Incremental CRC-32C (Castagnoli), used by the WAL, snapshot files and HashKV. It processes eight bytes per step, with the CPU instruction
+// or with a table. crc("123456789") == 0xE3069283.
 
 package struct CRC32C: Sendable {
     /// The checksum of everything added so far.
     package private(set) var value: UInt32
 
-    /// Begins with nothing, or continues from an earlier checksum.
+    /// Starts a new checksum, or continues from an earlier value.
     package init(_ value: UInt32 = 0) { self.value = value }
 
     package typealias Instruction = @convention(c) (_ crc: UInt32, _ bytes: UnsafeRawPointer?, _ count: Int) -> UInt32
-    /// The processor's own, if it has one and the program has looked for it. Written before there is a second thread, then only read.
+    /// The hardware implementation, if `ChecksumInstruction` found one. It is set before any other thread exists, and then only read.
     package nonisolated(unsafe) static var instruction: Instruction?
 
     package mutating func update(_ bytes: RawSpan) {
         guard let instruction = unsafe Self.instruction else { return updateByTable(bytes) }
-        // It reads `count` bytes and keeps nothing.
+        // Safe because the function reads exactly `count` bytes and does not keep the pointer.
         value = unsafe bytes.withUnsafeBytes { unsafe ~instruction(~value, $0.baseAddress, $0.count) }
     }
 

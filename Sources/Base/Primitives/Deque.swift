@@ -15,7 +15,7 @@ package struct Deque<Element> {
 
     @inlinable package var first: Element? { filled == 0 ? nil : slots[head] }
 
-    /// The element with `i` others before it.
+    /// The element at offset `i` from the front.
     @inlinable package subscript(_ i: Int) -> Element {
         guard i >= 0, i < filled, let element = slots[(head + i) & (slots.count - 1)] else {
             unreachable("element \(i) of a queue of \(filled)")

@@ -1,5 +1,5 @@
-// Checks for what must be true in every build. A false invariant is a bug of ours. The process prints what failed, where and with
-// which values, then stops, because going on could corrupt data. Input from outside is never checked this way.
+// Assertions that are checked in every build. A violated invariant is a bug in Covey: the process prints the condition's location and
+// values, and stops, because continuing could corrupt data. External input is never checked this way.
 
 /// Stops the process with `message` when `condition` is false, in debug and release alike.
 @inlinable @inline(__always)

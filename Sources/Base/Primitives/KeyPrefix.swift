@@ -1,6 +1,6 @@
-// All keys with a prefix are a range of keys, which is the only way to ask for them.
+// Converts a key prefix to a key range, because the etcd API only has ranges.
 
-/// The first key after all that begin with `prefix`; nil when there is none.
+/// The smallest key that is greater than all keys with `prefix`; nil if there is none.
 package func keyAfter(prefix: Bytes) -> Bytes? {
     var end = prefix
     while let last = end.popLast() {
@@ -9,5 +9,5 @@ package func keyAfter(prefix: Bytes) -> Bytes? {
     return nil
 }
 
-/// The same as the end of a range in a request, where a zero byte means that there is no end.
+/// The `range_end` that selects all keys with `prefix`. A single zero byte means that the range has no upper bound.
 package func rangeEnd(ofPrefix prefix: Bytes) -> Bytes { keyAfter(prefix: prefix) ?? [0] }

@@ -1,6 +1,6 @@
-// A list that may have millions of elements and never moves them. An array copies all of its elements when it is full, and so does one
-// that is changed while somebody keeps a copy: tens of milliseconds, for which one unlucky request would hold up all others. Here both cost
-// one page. It is inlinable because unspecialised code would look up metadata at each step.
+// A list of fixed-size pages, for millions of elements. An array copies all its elements when it grows or is modified while shared, which
+// would block the event loop for tens of milliseconds. Here both cases copy at most one page. The type is inlinable because unspecialised
+// code would look up metadata at each step.
 //
 //     pages   | . . . 0 1 | 2 3 4 5 6 | 7 8        all but the last are full; the first may begin with elements that were dropped
 
@@ -9,7 +9,7 @@ package struct PagedList<Element>: RandomAccessCollection, MutableCollection {
     @inlinable static var pageCount: Int { 1_024 }
 
     @usableFromInline var pages: [[Element]] = []
-    /// How many elements of the first page were dropped. They stay in memory until the page is left.
+    /// The number of elements removed from the front of the first page. They stay in memory until the whole page is dropped.
     @usableFromInline var head = 0
     @usableFromInline var filled = 0
 
@@ -32,7 +32,7 @@ package struct PagedList<Element>: RandomAccessCollection, MutableCollection {
 
     @inlinable mutating func addPage() {
         pages.append([])
-        // The first one grows as an array does, because most lists are short.
+        // The first page grows on demand, because most lists are short.
         if pages.count > 1 { pages[pages.count - 1].reserveCapacity(Self.pageCount) }
     }
 
@@ -40,14 +40,14 @@ package struct PagedList<Element>: RandomAccessCollection, MutableCollection {
         guard filled > 0 else { return nil }
         filled -= 1
         let page = (head + filled) / Self.pageCount
-        // One empty page is kept, for a list that grows and shrinks around its beginning.
+        // One empty page is kept, so that a list whose size oscillates around a page boundary does not reallocate.
         if pages.count > page + 1 { pages.removeLast(pages.count - page - 1) }
         return pages[page].removeLast()
     }
 
     @inlinable package mutating func removeFirst() { _ = takeFirst(1) }
 
-    /// Removes so many elements. Returns the pages that are no longer needed, for who wants to free them elsewhere.
+    /// Removes `count` elements. Returns the pages that became unused, so that the caller can free them on another thread.
     @inlinable package mutating func takeFirst(_ count: Int) -> [[Element]] {
         invariant(count <= filled, "\(count) elements are taken from \(filled)")
         (head, filled) = (head + count, filled - count)

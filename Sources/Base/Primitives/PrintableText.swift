@@ -1,8 +1,8 @@
-// Makes text from other machines safe to print: a name in a request, or an error from another host. Terminals obey control
-// characters, and people trust a line by its position, so such text could otherwise fake a command for them to type.
+// Escapes control characters in text from other machines, such as a name in a request or another host's error. Otherwise such text could
+// control the terminal, or forge a line that suggests a command to the user.
 
 package enum PrintableText {
-    /// For whole texts. Line breaks are kept; everything else that a terminal would obey is written as `\u001b`.
+    /// For multi-line text. Line breaks are kept; other control characters are escaped like `\u001b`.
     package static func of(_ text: String) -> String { escaped(text, keepsLines: true) }
 
     /// For text within a line. Line breaks are replaced as well.
@@ -22,7 +22,7 @@ package enum PrintableText {
         var out = String.UnicodeScalarView()
         for scalar in text.unicodeScalars {
             if isObeyed(scalar) {
-                // The escapes are those of JSON, because JSON is printed in the same way.
+                // JSON escapes are used, so that escaped JSON output stays valid.
                 let digits = String(scalar.value, radix: 16)
                 out.append(contentsOf: ("\\u" + String(repeating: "0", count: 4 - digits.count) + digits).unicodeScalars)
             } else {

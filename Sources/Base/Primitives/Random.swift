@@ -1,5 +1,5 @@
-// Code in Core takes random numbers only from a generator with a seed, so that the seed replays a run. (SplitMix64: small state,
-// good enough for time-outs and simulations, not for secrets.)
+// A seeded random generator (SplitMix64). Pure modules use no other randomness, so a seed reproduces a run. It is good enough for timeouts
+// and simulations, but not for secrets.
 
 package struct SeededRandom: RandomNumberGenerator, Sendable {
     private var state: UInt64

@@ -23,8 +23,8 @@ extension Array where Element == UInt8 {
         unsafe bytes.withUnsafeBytes { unsafe append(contentsOf: $0) }
     }
 
-    /// For a queue of bytes whose first `gone` were sent. Releases their memory once they are more than the remaining ones. So each
-    /// byte is moved at most once on average. If they were moved after every piece, an answer of 300 MB would cost ten seconds.
+    /// Drops the first `gone` bytes of a send buffer, which were already sent, once they outnumber the remaining bytes. Each byte is then
+    /// moved at most once on average. Compacting after every chunk would cost ten seconds for a 300 MB response.
     package mutating func forgetFront(_ gone: inout Int) {
         guard gone > 1 << 20, gone > count - gone else { return }
         removeSubrange(..<gone)
@@ -33,12 +33,12 @@ extension Array where Element == UInt8 {
 }
 
 extension OutputSpan where Element == UInt8 {
-    /// Appends the bytes of a view. There must be room for them.
+    /// Appends the bytes of a view. The span must have enough free capacity.
     @inlinable @inline(__always)
     @_lifetime(self: copy self)
     package mutating func append(_ bytes: RawSpan) {
         let count = bytes.byteCount
-        invariant(count <= freeCapacity, "\(count) bytes into room for \(freeCapacity)")
+        invariant(count <= freeCapacity, "\(count) bytes exceed the free capacity of \(freeCapacity)")
         unsafe bytes.withUnsafeBytes { source in
             unsafe withUnsafeMutableBufferPointer { buffer, initialized in
                 guard let from = source.baseAddress, let to = buffer.baseAddress else { return }
@@ -52,7 +52,7 @@ extension OutputSpan where Element == UInt8 {
     @inlinable @inline(__always)
     @_lifetime(self: copy self)
     package mutating func append(bigEndian number: UInt64) {
-        invariant(freeCapacity >= 8, "8 bytes into room for \(freeCapacity)")
+        invariant(freeCapacity >= 8, "8 bytes exceed the free capacity of \(freeCapacity)")
         unsafe withUnsafeMutableBufferPointer { buffer, initialized in
             guard let to = buffer.baseAddress else { return }
             unsafe UnsafeMutableRawPointer(to + initialized).storeBytes(of: number.bigEndian, as: UInt64.self)
@@ -91,7 +91,7 @@ extension RawSpan {
             i &+= 8
         }
         if i < shared, i > 0 {
-            // The last eight bytes at once: those of them that were looked at before are equal.
+            // Compare the last eight bytes in one step. Those that overlap the previous step are known to be equal.
             let a = unsafe unsafeLoadUnaligned(fromByteOffset: shared &- 8, as: UInt64.self)
             let b = unsafe other.unsafeLoadUnaligned(fromByteOffset: shared &- 8, as: UInt64.self)
             return a == b ? byteCount - other.byteCount : a.bigEndian < b.bigEndian ? -1 : 1

@@ -1,20 +1,20 @@
-// Sorts a list a part at a time, for who must do other things in between. Equals keep their order, and the result does not depend on
-// how the work is divided: short runs are sorted first, then neighbours are merged until one run is left.
+// A stable merge sort that runs in slices, so that the caller can do other work in between. Short runs are sorted first, then adjacent runs
+// are merged until one is left. The result does not depend on the slice size.
 
 package struct SlicedSort<Element> {
     private static var runCount: Int { 64 }
 
     package private(set) var elements: [Element]
-    /// What one round of merging has made so far.
+    /// The output of the current merge pass so far.
     private var merged: [Element] = []
-    /// The length of the runs that are in order; zero while the first ones are sorted.
+    /// The length of the sorted runs; zero while the initial runs are being sorted.
     private var width = 0
-    /// Where sorting or merging goes on, in the left and in the right run.
+    /// The current positions in the left and the right run.
     private var (left, right) = (0, 0)
 
     package init(_ elements: [Element]) { self.elements = elements }
 
-    /// Goes on for about as many elements. True when all are in order.
+    /// Processes about `budget` elements. Returns true when the sort is complete.
     package mutating func step(budget: Int, _ precedes: (Element, Element) -> Bool) -> Bool {
         var budget = budget
         while width < elements.count {
@@ -39,7 +39,7 @@ package struct SlicedSort<Element> {
         merged.reserveCapacity(width < elements.count ? elements.count : 0)
     }
 
-    /// The next elements of two neighbours, or of the rest of them.
+    /// Merges the next `runCount` elements of two adjacent runs, or fewer at the end of the runs.
     private mutating func merge(_ precedes: (Element, Element) -> Bool) {
         let start = merged.count / (2 * width) * 2 * width
         let middle = min(start + width, elements.count), end = min(start + 2 * width, elements.count)

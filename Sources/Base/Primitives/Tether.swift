@@ -1,8 +1,8 @@
-// What closures hold of an object that may be gone when they run. `weak` does the same, but an object that was ever referred to
-// weakly pays for it with each retain and release for the rest of its life: ten times as much, several times a call.
+// A manually cleared weak reference, for closures that may run after their owner is gone. `weak` would do the same, but once an object has
+// a weak reference, each retain and release of it costs ten times as much, several times per request.
 //
-// Invariant: the owner takes its tether in with `cut` in its `deinit`, and both are used on one thread. So `owner` never gives
-// an object that is gone.
+// Invariant: the owner calls `cut` in its `deinit`, and the owner and this box are used on one thread. So `owner` never returns a
+// deallocated object.
 
 @safe package final class Tether<Owner: AnyObject> {
     private unowned(unsafe) var held: Owner?

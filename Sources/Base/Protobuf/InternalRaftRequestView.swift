@@ -1,5 +1,5 @@
-// Reads the outline of a log entry without decoding it: who made the request, which kind it is, and where its bytes are. The body
-// is then decoded as the view or message of its kind, without an earlier copy.
+// Reads the envelope of a log entry without decoding the request: its header, its kind and the location of its bytes. The body can then be
+// decoded as the view or message of that kind, without being copied first.
 //
 //     let entry = try InternalRaftRequestView(decoding: data)
 //     switch entry.kindField {
@@ -35,7 +35,7 @@ package struct InternalRaftRequestView: ~Escapable {
         }
     }
 
-    /// The id by which the answer is matched. It is in the header unless field 1 is set.
+    /// The ID that matches the result to the waiting request. It comes from the header unless field 1 is set.
     package var requestID: UInt64 { id != 0 ? id : header.id }
 }
 

@@ -12,7 +12,7 @@ package struct RepeatedPayloads: ~Escapable {
     package private(set) var count = 0
     /// The size of the fields in the message, if they are encoded in the shortest way.
     package private(set) var encodedSize = 0
-    /// Where the first of them is. An iteration starts there and ends with the last.
+    /// The range of the first payload, where iteration starts.
     private var first = 0..<0
 
     @_lifetime(copy message)
@@ -23,7 +23,7 @@ package struct RepeatedPayloads: ~Escapable {
 
     package var isEmpty: Bool { count == 0 }
 
-    /// Called by the view that reads the message, for each of these fields.
+    /// Records one occurrence of the field. The enclosing view calls this while it decodes the message.
     mutating func met(_ reader: inout WireReader) throws(WireError) {
         let place = try reader.payloadRange()
         if count == 0 { first = place }

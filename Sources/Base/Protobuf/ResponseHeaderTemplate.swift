@@ -1,5 +1,5 @@
-// The header of one member's answers. Cluster and member id never change, so they are encoded only once; each answer then costs a
-// copy and two short numbers. The header is field 1 of every answer.
+// Encodes the `ResponseHeader`, which is field 1 of every response. Cluster and member IDs never change, so they are encoded only once;
+// each response then costs one copy and two varints.
 
 import Primitives
 
@@ -16,11 +16,11 @@ package struct ResponseHeaderTemplate: Sendable {
         Varint.payloadFieldSize(1, length(revision: revision, raftTerm: raftTerm))
     }
 
-    /// Appends the header as field 1 of an answer.
+    /// Appends the header as field 1 of a response.
     package func append(to answer: inout Bytes, revision: Int64, raftTerm: UInt64) {
         let revision = UInt64(bitPattern: revision)
         let length = length(revision: Int64(bitPattern: revision), raftTerm: raftTerm)
-        // Two ids of at most 11 bytes, two numbers likewise: the length is one byte.
+        // Four fields of at most 11 bytes each, so the length fits into one byte.
         invariant(length < 0x80, "a header of \(length) bytes")
         answer.append(addingCapacity: length + 2) { output in
             output.append(0x0a)

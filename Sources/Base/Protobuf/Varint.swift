@@ -1,5 +1,5 @@
-// Pieces of the wire format for code that writes a message by hand, front to back. Such code assembles answers from messages that
-// are already encoded, for example the KeyValues in the store.
+// Wire-format helpers for code that writes a message by hand, front to back. Such code assembles responses from messages that are already
+// encoded, for example the KeyValues in the store.
 //
 //     output.appendWire(2, message: keyValueBytes)     // RangeResponse.kvs
 //     output.appendWire(4, count)                      // RangeResponse.count

@@ -2,8 +2,8 @@
 // encoding writes into one buffer of the right size.
 //
 //     let request = try PutRequest(decoding: body)
-//     var answer = PutResponse(header: header)
-//     answer.append(to: &output)
+//     var response = PutResponse(header: header)
+//     response.append(to: &output)
 
 import Primitives
 
@@ -61,7 +61,7 @@ extension WireMessage {
         if size > 0 { append(to: &buffer, size: size) }
     }
 
-    /// For callers that know `encodedSize` already, for example because they have written a length.
+    /// For callers that already know `encodedSize`, for example because they have written a length prefix.
     package func append(to buffer: inout Bytes, size: Int) {
         buffer.append(addingCapacity: size) { output in
             unsafe output.withUnsafeMutableBufferPointer { room, count in

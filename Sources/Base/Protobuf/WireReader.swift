@@ -13,7 +13,7 @@
 import Primitives
 
 package struct WireReader: ~Escapable {
-    /// Nested transactions are the deepest valid input. Each is a message within a message, and so is its answer.
+    /// Nested transactions are the deepest valid input. Each nesting level takes two messages, in both the request and the response.
     package static let depthMax = 2 * nestedTxnMax + 8
 
     /// How deeply clients may nest transactions, whatever the other limits are. Anything deeper is refused before it is read, so
@@ -45,7 +45,7 @@ package struct WireReader: ~Escapable {
     @inline(never)
     package mutating func nextField() throws(WireError) -> UInt32? { try nextFieldInline() }
 
-    /// The same for views, which are few and used often.
+    /// The inlined form of `nextField`, for views, which are few and on the hot path.
     @inline(__always)
     mutating func nextFieldInline() throws(WireError) -> UInt32? {
         if position == end { return nil }
@@ -104,7 +104,7 @@ package struct WireReader: ~Escapable {
     @_lifetime(copy self)
     package mutating func borrow() throws(WireError) -> RawSpan { try borrowInline() }
 
-    /// The same for views, whose bytes are borrowed.
+    /// The inlined form of `borrow`, for views.
     @inline(__always)
     @_lifetime(copy self)
     mutating func borrowInline() throws(WireError) -> RawSpan {
@@ -184,7 +184,7 @@ package struct WireReader: ~Escapable {
         leave(to: outerEnd)
     }
 
-    // MARK: fields nobody knows
+    // MARK: unknown fields
 
     /// Skips the current field, which may be a group.
     @inline(never)
@@ -242,7 +242,7 @@ package struct WireReader: ~Escapable {
     @inline(never)
     private mutating func longVarint() throws(WireError) -> UInt64 {
         if end &- position >= 8 {
-            // Ids are such numbers, in each entry of the log: eight bytes at once, if the last one is among them.
+            // Fast path for long varints, such as the IDs in every log entry: decode eight bytes at once.
             let word = unsafe bytes.unsafeLoadUnaligned(fromByteOffset: position, as: UInt64.self).littleEndian
             let ends = ~word & 0x8080_8080_8080_8080
             if ends != 0 {
@@ -268,7 +268,7 @@ package struct WireReader: ~Escapable {
         throw .truncated
     }
 
-    /// What eight bytes of a number say: seven bits each, the lowest first.
+    /// Packs the low seven bits of each of eight varint bytes into one number, least significant first.
     @inline(__always)
     private static func sevenBits(_ word: UInt64) -> UInt64 {
         var bits = word & 0x7f7f_7f7f_7f7f_7f7f
@@ -277,7 +277,7 @@ package struct WireReader: ~Escapable {
         return bits & 0x0fff_ffff | (bits & 0x0fff_ffff_0000_0000) &>> 4
     }
 
-    /// The ninth byte of a number, and the tenth, of which one bit counts.
+    /// Reads the ninth and tenth byte of a varint. Only one bit of the tenth may be set.
     private mutating func varintTail() throws(WireError) -> UInt64 {
         guard position < end else { throw .truncated }
         let ninth = unsafe bytes.unsafeLoad(fromByteOffset: position, as: UInt8.self)

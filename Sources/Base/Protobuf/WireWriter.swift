@@ -15,7 +15,7 @@ package struct WireWriter: ~Copyable {
 
     private let base: UnsafeMutablePointer<UInt8>?
     private let capacity: Int
-    /// Everything from here on is written. When there is no room left this becomes negative, and the writer only counts.
+    /// The offset of the first written byte. Once the buffer is full it becomes negative, and the writer only counts.
     private(set) var position: Int
     /// The lowest position that may be written. It is above every position when nothing is stored any more.
     private var limit: Int
@@ -32,7 +32,7 @@ package struct WireWriter: ~Copyable {
     /// Fills the buffer exactly. Writing more violates an invariant, but never writes outside the buffer.
     init(filling buffer: UnsafeMutableBufferPointer<UInt8>) { unsafe self.init(buffer, .filling) }
 
-    /// Fills the end of the buffer as far as there is room; see `isComplete`.
+    /// Writes backwards from the end of the buffer for as long as the message fits; see `isComplete`.
     init(trying buffer: UnsafeMutableBufferPointer<UInt8>) { unsafe self.init(buffer, .trying) }
 
     static func counting() -> WireWriter { unsafe WireWriter(nil, .counting) }

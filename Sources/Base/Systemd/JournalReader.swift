@@ -4,7 +4,7 @@ import CSystemd
 import Glibc
 
 package enum JournalReader {
-    /// How many entries are read, from the last one back. Older ones are of no interest.
+    /// How many of the most recent entries are searched.
     private static let entriesMax = 40
     private static let bytesMax = 400
     private static let error = 3
@@ -26,7 +26,8 @@ package enum JournalReader {
         return last
     }
 
-    /// Messages of entries with all these fields (`NAME=value`), the newest first, while `goOn` wants more: at most `messagesMax`.
+    /// Visits the messages of entries that match all `NAME=value` pairs, newest first, until the closure returns false or `messagesMax` is
+    /// reached.
     package static func back(_ matches: [String], _ goOn: (String) -> Bool) {
         var opened: OpaquePointer?
         guard unsafe sd_journal_open(&opened, Int32(SD_JOURNAL_LOCAL_ONLY)) >= 0, let journal = unsafe opened else { return }
@@ -38,10 +39,10 @@ package enum JournalReader {
         }
     }
 
-    /// Some seconds of work.
+    /// Bounds the search to a few seconds.
     private static let messagesMax = 1_000_000
 
-    /// Empty when the entry has none.
+    /// Returns an empty string if the entry lacks the field.
     private static func field(_ journal: OpaquePointer, _ name: String, bytesMax: Int = bytesMax) -> String {
         var data: UnsafeRawPointer?
         var length = 0

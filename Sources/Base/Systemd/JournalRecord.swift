@@ -1,10 +1,10 @@
-// Writes journal records for programs to find, with a stable MESSAGE_ID and fields to filter by.
+// Writes structured journal records, with a stable MESSAGE_ID and fields to filter by.
 
 import CSystemd
 import Glibc
 
 package enum JournalRecord {
-    /// Sends a record, or does nothing without a journal. Field names must be in capital letters.
+    /// Sends a record, or does nothing without a journal. Field names must be upper case.
     package static func send(_ message: String, id: String, priority: Int, fields: [(name: String, value: String)]) {
         let all =
             [

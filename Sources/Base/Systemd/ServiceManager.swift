@@ -1,5 +1,5 @@
-// Tells systemd about this process: ready, stopping, its current work, still alive, needs more time. Each message is one datagram
-// to the socket in NOTIFY_SOCKET. Without that variable every call succeeds and does nothing, as in etcd.
+// The sd_notify protocol: reports readiness, shutdown, status, watchdog pings and timeout extensions to systemd. Each message is one
+// datagram to NOTIFY_SOCKET. Without that variable every call succeeds and does nothing, as in etcd.
 
 import Glibc
 import Linux
@@ -10,7 +10,7 @@ package struct ServiceManager: Sendable {
     private let address: SocketAddress?
     /// The length is part of an abstract address (`@name`), because such a name has no terminator.
     private let addressLength: UInt32?
-    /// How often systemd expects a sign of life, in nanoseconds. Send one after half of that time.
+    /// The watchdog timeout in nanoseconds. Call `watchdog()` at half this interval.
     package let watchdogInterval: UInt64?
 
     /// Reads NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID. The variables are kept for child processes that need them.

@@ -1,5 +1,5 @@
-// Controls the units of this machine's systemd through sd-bus, without running systemctl. Calls are short: they order a start or a
-// stop but do not wait for it. To learn the result, ask for the unit's state.
+// Controls systemd units through sd-bus, without running systemctl. Calls enqueue a start or stop job and return without waiting for it.
+// Poll the unit's status for the result.
 //
 // Only one thread may use a connection.
 
@@ -54,7 +54,7 @@ package struct UnitStatus: Equatable, Sendable {
 
     deinit { unsafe sd_bus_flush_close_unref(bus) }
 
-    // MARK: Verbs
+    // MARK: Unit commands
 
     package func reload() throws(BusError) { unsafe try call("Reload") { _ in 0 } }
     package func start(_ unit: String) throws(BusError) { try job("StartUnit", unit) }

@@ -7,7 +7,7 @@ import Primitives
 
 package final class JournalSink: LogSink {
     package static let defaultSocket = "/run/systemd/journal/socket"
-    /// Above this size the kernel refuses datagrams with usual settings. Longer messages are cut, and say so.
+    /// With the usual kernel settings, larger datagrams are refused. Longer messages are truncated and marked as such.
     package static let messageBytesMax = 128 * 1024
 
     /// What MESSAGE holds: etcd's JSON line, the text for people, or the record's message without its fields.

@@ -1,6 +1,6 @@
-// Sends lines to a reader that may be slow: a terminal, a pipe, the journal. The server must never wait for that reader. Otherwise
-// a terminal stopped by Ctrl-S, a full pipe or a hanging journal would cost a member its leadership. Lines that the reader does not
-// take yet wait here for a thread that sends them. Beyond a limit they are dropped, and the log says how many.
+// Writes log lines without blocking to a reader that may be slow: a terminal, a pipe or the journal. If the server blocked, Ctrl-S, a full
+// pipe or a hanging journal would cost a member its leadership. Lines that cannot be written yet are queued for a background thread. Beyond
+// a limit they are dropped, and their number is logged.
 
 import Glibc
 import Linux
@@ -14,7 +14,7 @@ final class LogOutlet: Sendable {
 
     private struct State {
         var waiting = Deque<Bytes>()
-        /// The bytes of the first waiting line that a terminal has already taken.
+        /// How many bytes of the first queued line have already been written.
         var sentCount = 0
         var byteCount = 0
         var leftOutCount = 0
@@ -33,8 +33,8 @@ final class LogOutlet: Sendable {
         self.lossLine = lossLine
     }
 
-    /// Nil for files, which have no reader, and for descriptors that this process cannot open a second time. A second one is needed
-    /// because the mode of a descriptor is shared with others, for example a shell.
+    /// Opens a separate descriptor for `shared`, because O_NONBLOCK would also affect other users of it, such as the shell. Nil for regular
+    /// files, which have no slow reader, and for descriptors that cannot be reopened.
     init?(besides shared: Int32, lossLine: @escaping @Sendable (LogRecord) -> Bytes) {
         var status = stat()
         guard unsafe fstat(shared, &status) == 0 else { return nil }
@@ -53,7 +53,7 @@ final class LogOutlet: Sendable {
 
     deinit { close(descriptor) }
 
-    /// False when the line can never be delivered, because it is too long for a datagram or nobody reads any more.
+    /// Returns false if the line can never be delivered, because it is too long for a datagram or the reader is gone.
     @discardableResult func write(_ line: Bytes) -> Bool {
         state.withLock { state in
             if state.waiting.isEmpty {
@@ -63,7 +63,7 @@ final class LogOutlet: Sendable {
                 case .later: break
                 }
             }
-            // A line that is too long by itself may already be partly written, so it is not cut.
+            // A line that exceeds the limit by itself may already be partly written, so it is queued whole.
             if state.waiting.isEmpty || state.byteCount + line.count <= LogOutlet.bytesMax {
                 tellLoss(&state)
                 enqueue(line, &state)
@@ -72,13 +72,13 @@ final class LogOutlet: Sendable {
             }
             if !state.hasHelper {
                 state.hasHelper = true
-                BackgroundThread(name: "told") { [self] in while !handOn(within: 1_000) {} }.detach()
+                BackgroundThread(name: "log-writer") { [self] in while !handOn(within: 1_000) {} }.detach()
             }
             return true
         }
     }
 
-    /// Called before the process ends: a slow reader still gets the waiting lines.
+    /// Flushes queued lines before the process exits, for at most one second.
     func finish() {
         let end = Clock.monotonic() + 1_000_000_000
         while !state.withLock({ $0.waiting.isEmpty }), Clock.monotonic() < end { _ = handOn(within: 100) }
@@ -98,7 +98,7 @@ final class LogOutlet: Sendable {
         enqueue(lossLine(record), &state)
     }
 
-    /// Waits until the reader is ready, and writes as much as it takes. Returns true when nothing is left.
+    /// Waits until the descriptor is writable, and writes as much as possible. Returns true when the queue is empty.
     private func handOn(within milliseconds: Int32) -> Bool {
         var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
         _ = unsafe poll(&wish, 1, milliseconds)
@@ -113,7 +113,7 @@ final class LogOutlet: Sendable {
             state.hasHelper = false
             return (true, true)
         }
-        // A terminal with room for a single byte reports that it is ready, but then takes nothing.
+        // A terminal with only one byte of buffer space polls as writable but accepts nothing, so avoid spinning.
         if !hasMoved { usleep(10_000) }
         return isDone
     }

@@ -11,7 +11,7 @@ package struct LogSettings: Sendable, Equatable {
     package var outputs = ["default"]
     package var format = LogFormat.json
     package var rotation: LogRotation?
-    /// The SYSLOG_IDENTIFIER, which is the name of the program in the journal.
+    /// The SYSLOG_IDENTIFIER in the journal.
     package var identifier = "covey"
 
     package init() {}
@@ -80,8 +80,8 @@ enum GoList {
     }
 }
 
-/// Compares stderr with JOURNAL_STREAM, in which systemd names the device and inode of the stream it connected. The two differ when
-/// a program has redirected its stderr.
+/// Detects whether stderr is connected to the journal, by comparing its device and inode with JOURNAL_STREAM. They differ if stderr has
+/// been redirected.
 package enum JournalDetection {
     package static var standardErrorIsJournal: Bool {
         guard let value = unsafe getenv("JOURNAL_STREAM") else { return false }

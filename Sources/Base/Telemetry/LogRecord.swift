@@ -68,7 +68,7 @@ package struct LogRecord: Sendable {
     package var level: LogLevel
     /// Nanoseconds since 1970.
     package var time: UInt64
-    /// The part of the program that logs, such as "raft"; empty for the program itself.
+    /// The component that logs, such as "raft"; empty for the root logger.
     package var logger: String
     /// The source file, as `Module/File.swift`.
     package var file: String

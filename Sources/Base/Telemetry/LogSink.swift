@@ -1,5 +1,5 @@
-// Where log lines are written: to a descriptor, or to a file opened for appending. The journal is in JournalSink.swift, rotation in
-// RotatingFile.swift. A sink is used under the log's lock and never throws, because there is nobody left to tell.
+// Destinations for log lines: a descriptor, or a file opened for appending. The journal is in JournalSink.swift, rotation in
+// RotatingFile.swift. A sink is called under the logger's lock and never throws, because the error could not be logged anywhere.
 
 import Glibc
 import Linux
@@ -18,7 +18,7 @@ extension LogSink {
     package func finish() {}
 }
 
-/// Writes to a descriptor that somebody else owns, usually stderr.
+/// Writes to a descriptor that it does not own, usually stderr.
 package final class DescriptorSink: LogSink {
     private let descriptor: Int32
     private let format: LogFormat

@@ -1,4 +1,4 @@
-// The log, as the rest of the code uses it:
+// The structured logger:
 //
 //     log.info("serving client traffic insecurely", ["address": "\(address)", "connections": .integer(count)])
 //
@@ -32,7 +32,7 @@ package final class Logger: Sendable {
     /// A logger that writes nothing.
     package static let silent = Logger(level: .fatal, outputs: [])
 
-    /// A logger for one part of the program, with a name and with fields that every line contains.
+    /// Returns a child logger for one component, with a name and with fields that are added to every line.
     package func named(_ name: String, _ fields: KeyValuePairs<String, LogValue> = [:]) -> Logger {
         let full = self.name.isEmpty || name.isEmpty ? self.name + name : self.name + "." + name
         return Logger(core, full, base + fields.map { ($0.key, $0.value) })
@@ -105,10 +105,10 @@ package final class Logger: Sendable {
                 fields: base + list))
     }
 
-    /// Opens the files again, after somebody has renamed them.
+    /// Reopens the log files, after an external tool has rotated them.
     package func reopen() { core.reopen() }
 
-    /// Called before the process ends: a slow reader still gets the waiting lines, within a second.
+    /// Flushes queued lines before the process exits, for at most one second.
     package func finish() { core.finish() }
 
     private func write(
@@ -157,7 +157,8 @@ final class LogCore: Sendable {
     }
 }
 
-/// Thins out repeated lines like zap: the first hundred of a kind in a second, then every hundredth. The table of kinds is bounded.
+/// Samples repeated lines like zap: per second, the first 100 with the same level and message, then every 100th. The table of counters has
+/// a fixed size.
 struct LogSampler {
     private static let slotCount = 4096
     private var seconds = [UInt64](repeating: 0, count: slotCount)
@@ -179,7 +180,7 @@ struct LogSampler {
     }
 }
 
-/// Lets one line of a kind through in each interval, and counts the lines it held back. Only one thread may use it.
+/// Rate-limits one kind of log line to one per interval, and counts the suppressed lines. Not thread-safe.
 package struct LogLimiter: Sendable {
     private let interval: UInt64
     private var nextAllowed: UInt64 = 0

@@ -1,5 +1,5 @@
-// Metrics for Prometheus. The code that counts holds the counter itself, so an increment is one relaxed atomic addition without a
-// lock or a look-up. Children of labelled families are found once and kept.
+// Prometheus metric types. Instrumented code keeps a reference to its counter, so an increment is one relaxed atomic addition without a
+// lock or a lookup. Callers also cache the children of labelled families.
 
 import Linux
 import Primitives
@@ -75,7 +75,7 @@ extension Atomic where Value == UInt64 {
         sum.addDouble(value * Double(weight))
     }
 
-    /// Takes over counts made elsewhere. They are not cumulative: one for each bound, and one for everything above.
+    /// Replaces the bucket counts. `counts` is not cumulative: it has one count for each bound, and one for the overflow bucket.
     package func set(_ counts: [UInt64], sum: Double) {
         invariant(counts.count == bounds.count + 1, "\(counts.count) counts for \(bounds.count) bounds")
         for i in counts.indices { unsafe buckets[i].store(counts[i], ordering: .relaxed) }
@@ -108,7 +108,7 @@ extension Atomic where Value == UInt64 {
     }
 }
 
-/// A family with labels. It has one child for each combination of values, created when first asked for.
+/// A metric family with labels. It has one child for each combination of label values, created on first use.
 package final class Labelled<Child: Sendable>: Sendable {
     /// The names of the labels, in the order in which `callAsFunction` takes their values.
     package let labels: [String]
@@ -117,8 +117,7 @@ package final class Labelled<Child: Sendable>: Sendable {
 
     private struct State: Sendable {
         var children: [[String]: Child] = [:]
-        /// The children in the order in which they are shown, each with the beginnings of its lines. Nil after a child was added or
-        /// removed.
+        /// The children in exposition order, each with its cached line prefixes. Nil after a child was added or removed.
         var lines: [(child: Child, heads: [Bytes])]?
     }
 
@@ -153,8 +152,8 @@ package final class Labelled<Child: Sendable>: Sendable {
         }
     }
 
-    /// The lines sorted by label values. `heads` builds the beginnings of a child's lines, which are kept until a child is added or
-    /// removed: a page of two thousand lines is requested every few seconds, and its thread has other work.
+    /// The children sorted by label values. `heads` builds a child's line prefixes. They are cached until a child is added or removed,
+    /// because two thousand lines are scraped every few seconds on a thread that also serves clients.
     func lines(_ heads: ([String], Child) -> [Bytes]) -> [(child: Child, heads: [Bytes])] {
         state.withLock { state in
             if let lines = state.lines { return lines }

@@ -156,7 +156,7 @@ package final class MetricsRegistry: Sendable {
         out.append(UInt8(ascii: " "))
     }
 
-    /// One for each bucket, one for the sum, and one for the count.
+    /// The line prefixes of a histogram: one for each bucket, one for the sum, and one for the count.
     private func heads(_ bounds: [Double], _ name: String, _ labels: [(name: String, value: String)]) -> [Bytes] {
         let buckets = (bounds.map(MetricNumber.text) + ["+Inf"]).map { (name + "_bucket", labels + [("le", $0)]) }
         return (buckets + [(name + "_sum", labels), (name + "_count", labels)]).map { name, labels in

@@ -1,5 +1,5 @@
-// Metrics that the kernel keeps about this process. They are read when Prometheus asks, on the thread that serves everybody else: long
-// files are searched by their bytes, because to split a text into its characters takes ten times as long.
+// Process metrics from the kernel. They are read at scrape time on the thread that also serves clients, so long files are searched as
+// bytes: splitting them into characters takes ten times as long.
 
 import Glibc
 import Linux
@@ -21,13 +21,13 @@ package enum ProcessMetrics {
         }
         for (name, what, field) in [("receive", "received", "InOctets"), ("transmit", "sent", "OutOctets")] {
             registry.read(
-                "process_network_\(name)_bytes_total", "Bytes \(what) over IP by this host, or by the container it is", type: "counter"
+                "process_network_\(name)_bytes_total", "Bytes \(what) over IP in this network namespace", type: "counter"
             ) { one(networkCount(field)) }
         }
         registry.read("os_fd_used", "Count of used file descriptors") { one(openDescriptors().map(Double.init)) }
         registry.read("os_fd_limit", "The file descriptor limit") { one(limit(RLIMIT_NOFILE)) }
         registry.read("go_threads", "Number of OS threads of the process") { one(threads()) }
-        registry.read(replacedLibraries, "Libraries this process runs that have been replaced on disk since it began") {
+        registry.read(replacedLibraries, "Loaded libraries that were replaced on disk after this process started") {
             one(Double(countReplaced(OwnProcess.text("/proc/self/maps"))))
         }
     }
@@ -35,7 +35,7 @@ package enum ProcessMetrics {
     /// The agent reads this, because a library fixed by an upgrade stays in use until the process is restarted.
     package static let replacedLibraries = "covey_replaced_libraries"
 
-    /// The number of mapped program files that were deleted, because a package has replaced them.
+    /// The number of mapped executables and libraries that were deleted, typically by a package upgrade.
     package static func countReplaced(_ maps: String) -> Int {
         var names: Set<Substring> = []
         for bytes in maps.utf8.split(separator: 0x0a) where bytes.last == UInt8(ascii: ")") {
@@ -62,7 +62,7 @@ package enum ProcessMetrics {
 
     package static func openDescriptors() -> Int? {
         let names = LogFolder.names(in: "/proc/self/fd")
-        // This subtracts ".", "..", and the descriptor that reads the folder.
+        // Subtract ".", "..", and the descriptor that reads the directory.
         return names.isEmpty ? nil : names.count - 3
     }
 

@@ -1,6 +1,5 @@
-// The times of something that happens too often to read the clock each time. The first one is measured, and after that one in
-// sixteen, which counts for all since the one before it. So a histogram of them has the right shape, and a count that is at most
-// fifteen too low.
+// Samples the duration of an operation that is too frequent to read the clock every time. The first occurrence is measured, then one in
+// sixteen, weighted to represent the skipped ones. The histogram keeps the right shape, and its count is at most fifteen too low.
 
 import Linux
 
@@ -13,7 +12,7 @@ package struct SampledTimes {
 
     package init(every period: Int = usualPeriod) { self.period = period }
 
-    /// The time now, if this one is to be measured. `end` must follow then.
+    /// Returns the start time if this occurrence is sampled. The caller must then call `end`.
     @inline(__always)
     package mutating func begin() -> UInt64? {
         if unmeasured > 0 {
@@ -23,7 +22,7 @@ package struct SampledTimes {
         return Clock.monotonic()
     }
 
-    /// Returns how long it took in seconds, and for how many this one counts.
+    /// Returns the duration in seconds, and the number of occurrences that this sample represents.
     package mutating func end(_ start: UInt64) -> (seconds: Double, weight: Int) {
         defer { (unmeasured, weight) = (period - 1, period) }
         return (Double(Clock.monotonic() &- start) / 1e9, weight)

@@ -1,4 +1,4 @@
-/// The families under etcd_debugging_. etcd does not promise to keep these names, but dashboards use some of them.
+/// The families under etcd_debugging_. etcd does not guarantee these names, but dashboards use some of them.
 package struct DebuggingFamilies: Sendable {
     package let authRevision: Gauge
     package let diskBackendCommitRebalanceDurationSeconds: Histogram
@@ -87,10 +87,10 @@ package struct DebuggingFamilies: Sendable {
         func watchTimes(_ name: String, _ help: String) -> Histogram {
             registry.histogram("etcd_debugging_server_watch_send_loop_\(name)_seconds", help, Histogram.exponential(0.001, 2, 14))
         }
-        serverWatchControlSeconds = watchTimes("control_stream_duration", "Time to tell a client of a watcher created or cancelled")
-        serverWatchEventsSeconds = watchTimes("watch_stream_duration", "Time to hand a watcher its events; one in 16 is measured")
-        serverWatchSecondsPerEvent = watchTimes("watch_stream_duration_per_event", "The same, divided by the number of events")
-        serverWatchProgressSeconds = watchTimes("progress_duration", "Time to tell the watchers of a stream how far they are")
+        serverWatchControlSeconds = watchTimes("control_stream_duration", "Time to send a watch creation or cancellation response")
+        serverWatchEventsSeconds = watchTimes("watch_stream_duration", "Time to send events to a watcher; sampled 1 in 16")
+        serverWatchSecondsPerEvent = watchTimes("watch_stream_duration_per_event", "Time to send events to a watcher, per event")
+        serverWatchProgressSeconds = watchTimes("progress_duration", "Time to send progress notifications on a watch stream")
         snapSaveMarshallingDurationSeconds = registry.histogram(
             "etcd_debugging_snap_save_marshalling_duration_seconds",
             "The marshalling cost distributions of save called by snapshot", Histogram.exponential(0.001, 2, 14))

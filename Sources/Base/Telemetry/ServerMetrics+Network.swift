@@ -67,7 +67,7 @@ package struct NetworkFamilies: Sendable {
     }
 }
 
-/// Families of the proxy. They are declared so that programs that read its metrics find them; a server leaves them at zero.
+/// The gRPC proxy's metric families. A server declares them too, so that scrapers find them, and leaves them at zero.
 package struct ProxyFamilies: Sendable {
     package let cacheHitsTotal: Gauge
     package let cacheKeysTotal: Gauge

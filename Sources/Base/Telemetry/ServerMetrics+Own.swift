@@ -1,4 +1,4 @@
-/// The families under covey_, which have no counterpart in etcd. They show whether the member keeps up.
+/// The families under covey_, which have no counterpart in etcd. Most show whether the member keeps up with its load.
 package struct OwnFamilies: Sendable {
     package let turnDurationSeconds: Histogram
     package let refusedWritesTotal: Labelled<Counter>
@@ -23,48 +23,48 @@ package struct OwnFamilies: Sendable {
     /// The label of all families that name keys. With authentication on, only users who may read all keys get these families.
     package static let keyLabel = "prefix"
 
-    /// Ten milliseconds are among them, from which on a turn is logged.
+    /// The bounds include 10 ms, the threshold above which a loop iteration is logged as slow.
     package static let turnBounds = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]
 
     init(_ registry: MetricsRegistry) {
         turnDurationSeconds = registry.histogram(
-            "covey_turn_duration_seconds", "How long the member's thread was busy before it looked at connections again",
+            "covey_loop_iteration_duration_seconds", "Duration of one iteration of the main event loop",
             Self.turnBounds)
-        loopConnections = registry.gauge("covey_loop_connections", "Connections of clients that are on further loops")
-        loopReadsTotal = registry.counter("covey_loop_reads_total", "Ranges that further loops answered without the member's thread")
+        loopConnections = registry.gauge("covey_loop_connections", "Client connections served by I/O threads")
+        loopReadsTotal = registry.counter("covey_loop_reads_total", "Range requests served by I/O threads without the main event loop")
         refusedWritesTotal = registry.counters(
-            "covey_refused_writes_total", "Writes refused with 'too many requests', by the part that could not keep up", ["reason"])
+            "covey_refused_writes_total", "Writes refused with 'too many requests', by overloaded component", ["reason"])
         refusedAppendsTotal = registry.counter(
-            "covey_refused_appends_total", "Messages with entries left to be sent again because too many entries waited here")
+            "covey_refused_appends_total", "Raft append messages dropped because too many entries were pending; the leader resends them")
         storeWaitingBytes = registry.gauge(
-            "covey_store_waiting_bytes", "Memory taken by changes that the disk of the store does not have yet")
+            "covey_store_waiting_bytes", "Memory used by changes that are not yet committed to the store")
         storePinnedBytes = registry.gauge(
             "covey_store_pinned_bytes",
-            "Bytes of the store that were freed but cannot be used again because somebody still reads an older state")
+            "Freed bytes in the store that cannot be reused because an older read transaction is still open")
         storeCheckedBytesTotal = registry.counter(
-            "covey_store_checked_bytes_total", "Bytes of the store that were read from its disk and compared with their checksums")
+            "covey_store_checked_bytes_total", "Bytes of the store that were read from disk and verified against their checksums")
         storeCheckedTimestampSeconds = registry.gauge(
             "covey_store_checked_timestamp_seconds",
-            "When the whole store had last been compared with its checksums; 0: not since the start")
+            "Unix time of the last complete checksum verification of the store; 0 if none since startup")
         entriesWaitingBytes = registry.gauge(
-            "covey_entries_waiting_bytes", "Memory taken by entries of the log that are not applied yet")
+            "covey_entries_waiting_bytes", "Memory used by Raft entries that are not yet applied")
         accessLogLostTotal = registry.counter(
-            "covey_access_log_lost_total", "Records of the access log that its disk did not take, or not in time")
+            "covey_access_log_lost_total", "Access log records dropped because the disk failed or was too slow")
         accessLogOmittedRefusalsTotal = registry.counter(
-            "covey_access_log_omitted_refusals_total", "Refused calls left out of the access log because refusals had used their share")
+            "covey_access_log_omitted_refusals_total", "Refused requests omitted from the access log by rate limiting")
         authEnabled = registry.gauge("covey_auth_enabled", "1 when authentication is on")
-        quotaBytes = registry.gauges("covey_quota_bytes", "How much the keys below a prefix may take", [Self.keyLabel])
-        quotaUsedBytes = registry.gauges("covey_quota_used_bytes", "How much the keys below a prefix with a quota take", [Self.keyLabel])
+        quotaBytes = registry.gauges("covey_quota_bytes", "Quota of a key prefix in bytes", [Self.keyLabel])
+        quotaUsedBytes = registry.gauges("covey_quota_used_bytes", "Bytes used under a key prefix that has a quota", [Self.keyLabel])
         prefixWrittenBytes = registry.gauges(
-            "covey_prefix_written_bytes", "What was written below the busiest prefixes in the last hour, to the next 64 KiB",
+            "covey_prefix_written_bytes", "Bytes written under the busiest key prefixes in the last hour, rounded to 64 KiB",
             [Self.keyLabel])
         prefixGrowthBytes = registry.gauges(
-            "covey_prefix_growth_bytes", "By how much the keys below these prefixes grew in the last hour, to the next 64 KiB",
+            "covey_prefix_growth_bytes", "Growth of the data under a key prefix in the last hour, in bytes rounded to 64 KiB",
             [Self.keyLabel])
         clientCertificates = registry.gauges(
-            "covey_client_certificates", "Clients of the last day that showed a certificate, by the authority that vouches for them",
-            ["authority"])
+            "covey_client_certificates", "Clients that presented a certificate in the last day, by issuing CA",
+            ["ca"])
         clientCertificatesConnected = registry.gauges(
-            "covey_client_certificates_connected", "The same of clients that are connected now", ["authority"])
+            "covey_client_certificates_connected", "Connected clients that presented a certificate, by issuing CA", ["ca"])
     }
 }

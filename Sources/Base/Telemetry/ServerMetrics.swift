@@ -1,6 +1,6 @@
-// Every metric family of the server, declared once with its labels and buckets. Names, types, labels and bucket bounds are etcd's,
-// because alert rules and dashboards depend on them. A family with labels appears once a combination has been used. Code that
-// counts often keeps the child.
+// Every metric family of the server, declared once with its labels and buckets. Names, types, labels and bucket bounds are etcd's, because
+// alert rules and dashboards depend on them. A labelled family appears once a label combination has been used. Hot paths cache the child
+// metric.
 
 package final class ServerMetrics: Sendable {
     package let registry: MetricsRegistry
@@ -70,10 +70,10 @@ package struct ServerFamilies: Sendable {
     package let proposalsFailedTotal: Counter
     package let proposalsPending: Gauge
     package let quotaBackendBytes: Gauge
-    /// The time for reading alone, without waiting.
+    /// The time spent reading, excluding time spent waiting.
     package let rangeDurationSeconds: Labelled<Histogram>
     package let readIndexesFailedTotal: Counter
-    /// The time of requests written through this member.
+    /// The latency of write requests that this member received.
     package let requestDurationSeconds: Labelled<Histogram>
     package let slowApplyTotal: Counter
     package let slowReadIndexesTotal: Counter

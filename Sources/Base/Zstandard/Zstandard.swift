@@ -21,7 +21,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     private let context: OpaquePointer
     private var room: [UInt8]
 
-    /// `level`: 1 is fast, 3 usual, 19 small. Higher levels cost more than they gain.
+    /// `level`: 1 is fastest, 3 is the default, and 19 is smallest. Higher levels cost more than they gain.
     package init(level: Int = 3) {
         guard let context = unsafe ZSTD_createCCtx() else { unreachable("there is no memory for compression") }
         unsafe self.context = context
@@ -37,7 +37,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
     /// Appends the output that is ready; the rest comes with later calls.
     package func compress(_ bytes: RawSpan, into output: inout [UInt8]) { run(bytes, ZSTD_e_continue, &output) }
 
-    /// Ends the frame. Later data begins another one. Readers join the frames into one text.
+    /// Ends the frame. Later data begins another one, and decompression concatenates the frames.
     package func finish(into output: inout [UInt8]) {
         let nothing: [UInt8] = []
         run(nothing.rawSpan, ZSTD_e_end, &output)
@@ -76,7 +76,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
 
     deinit { unsafe ZSTD_freeDCtx(context) }
 
-    /// Continues at `offset` and appends at most one piece of 128 KiB, because a few bytes can expand to gigabytes. False when all
+    /// Continues at `offset` and appends at most one chunk of 128 KiB, because a few bytes can expand to gigabytes. Returns false when all
     /// of `bytes` was processed.
     package func decompress(_ bytes: RawSpan, at offset: inout Int, into output: inout [UInt8]) throws(ZstandardError) -> Bool {
         let (left, written, position) = unsafe bytes.withUnsafeBytes { source in
@@ -91,7 +91,7 @@ package enum ZstandardError: Error, Equatable, Sendable, CustomStringConvertible
         if position > offset || written > 0 { isAtEnd = left == 0 }
         offset = position
         output += room[..<written]
-        // After a full piece there may be more output, even if all input was used.
+        // After a full chunk there may be more output, even if all input was consumed.
         return offset < bytes.byteCount || written == room.count
     }
 

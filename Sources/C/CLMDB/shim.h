@@ -3,6 +3,6 @@
 #define COVEY_CLMDB_SHIM_H
 #include <lmdb.h>
 
-// Asks for the line of memory at an address, which need not be readable.
+// Prefetches the cache line at an address, which need not be readable.
 static inline void covey_prefetch(const void *address) { __builtin_prefetch(address); }
 #endif

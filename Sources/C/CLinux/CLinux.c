@@ -90,7 +90,7 @@ int covey_allocate(int descriptor, int64_t length) {
 int covey_spawn_confined(int program, char *const *words, int input, int output, unsigned user, unsigned group) {
     pid_t child = fork();
     if (child != 0) return child;
-    // Other threads do not exist here, so until the program begins only calls that are safe in a signal handler are allowed.
+    // After fork in a threaded process, only async-signal-safe calls are allowed until exec.
     setsid();
     for (int signal_number = 1; signal_number < NSIG; signal_number++) signal(signal_number, SIG_DFL);
     sigset_t none;

@@ -20,7 +20,7 @@ static inline EVP_PKEY *covey_generate_ed25519(void) { return EVP_PKEY_Q_keygen(
 // Memory BIOs
 static inline long covey_bio_contents(BIO *bio, char **bytes) { return BIO_get_mem_data(bio, bytes); }
 
-// The subject as RFC 2253 has it, characters beyond ASCII as they are.
+// Prints a name in RFC 2253 format, without escaping non-ASCII characters.
 static inline int covey_print_name(BIO *bio, const X509_NAME *name) {
     return X509_NAME_print_ex(bio, name, 0, XN_FLAG_RFC2253 & ~ASN1_STRFLGS_ESC_MSB) >= 0;
 }

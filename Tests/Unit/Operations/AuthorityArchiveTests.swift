@@ -27,7 +27,7 @@ import Testing
 
         let other = AgeIdentity.generate()
         let refused = #expect(throws: PKIError.self) { try AuthorityArchive(sealed: sealed, [other], source: "x.age") }
-        #expect(refused?.description.contains("none of the keys opens it") == true)
+        #expect(refused?.description.contains("no key can decrypt the file") == true)
         let archive = try AuthorityArchive(sealed: sealed, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.place(in: folder("two", "other"), of: "other") }
         #expect(foreign?.description.contains("of another cluster than other") == true)

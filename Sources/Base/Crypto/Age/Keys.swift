@@ -1,4 +1,4 @@
-// X25519 keys for sealed files, written as `age` writes them: public keys to seal for somebody, and secret keys to open.
+// X25519 keys in the format of `age`: public keys (recipients) encrypt, and secret keys (identities) decrypt.
 
 import COpenSSL
 import Primitives
@@ -9,7 +9,7 @@ package struct Recipient: Hashable, Sendable, CustomStringConvertible {
 
     init(key: [UInt8]) { self.key = key }
 
-    /// Nil when the text is not a key, and for the few keys whose locks anybody could open.
+    /// Nil if the text is not a key, or is a low-order point, which would let anyone decrypt.
     package init?(_ text: String) {
         guard let key = RecipientText.key(text), X25519.shared([UInt8](repeating: 1, count: 32), with: key) != nil else { return nil }
         self.key = key
@@ -18,7 +18,7 @@ package struct Recipient: Hashable, Sendable, CustomStringConvertible {
     package var description: String { RecipientText.text(key) }
 }
 
-/// The secret key: `AGE-SECRET-KEY-1...`. Its text has to be asked for, so that nobody prints it by accident.
+/// A secret key: `AGE-SECRET-KEY-1...`. `description` omits the secret, so that it is not printed by accident.
 package struct AgeIdentity: Sendable, CustomStringConvertible {
     let key: [UInt8]
     package let recipient: Recipient
@@ -82,7 +82,7 @@ enum X25519 {
         return found
     }
 
-    /// Nil when the other key is one of the few that produce the same result for everybody.
+    /// The shared secret; nil if `other` is a low-order point, which gives the same result for every secret key.
     static func shared(_ secret: [UInt8], with other: [UInt8]) -> [UInt8]? {
         ERR_clear_error()
         defer { ERR_clear_error() }

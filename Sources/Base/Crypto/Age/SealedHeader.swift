@@ -1,5 +1,5 @@
-// The head of a sealed file. For each recipient it contains the file's key, wrapped so that only this recipient can unwrap it, and
-// an authentication code covers the whole head. https://age-encryption.org/v1
+// The header of an age file. It contains the file key, wrapped once for each recipient, and a MAC over the whole header.
+// https://age-encryption.org/v1
 //
 //     age-encryption.org/v1
 //     -> X25519 <a share made for this file>
@@ -31,7 +31,7 @@ struct SealedHeader {
             let secret = SecureRandom.bytes(32)
             let share = X25519.publicKey(of: secret)
             guard let shared = X25519.shared(secret, with: recipient.key) else {
-                unreachable("recipients with keys that open to everybody are refused where they are read")
+                unreachable("Recipient.init rejects low-order points")
             }
             let key = KeyDerivation.key(shared, salt: share + recipient.key, for: purpose)
             text += "-> X25519 \(unpadded(share))\n\(unpadded(ChaChaBox.seal(fileKey, key, nonce: ChaChaBox.zero)))\n"
@@ -45,7 +45,7 @@ struct SealedHeader {
 
     // MARK: Reading
 
-    /// Nil when more bytes are needed. `count`: where the payload begins.
+    /// Returns nil if more bytes are needed. `count` is the offset at which the payload begins.
     static func read(_ bytes: [UInt8]) throws(SealError) -> (header: SealedHeader, count: Int)? {
         let first = Array(version.utf8) + [0x0a]
         guard bytes.prefix(first.count).elementsEqual(first.prefix(bytes.count)) else {
@@ -84,7 +84,7 @@ struct SealedHeader {
         return nil
     }
 
-    /// Accepts only the exact form in which it would be written, without padding.
+    /// Accepts only canonical base64 without padding.
     private static func decoded(_ text: Substring) -> [UInt8]? {
         guard !text.contains("="), let bytes = Base64.decode(text.utf8, lenient: true), unpadded(bytes) == text else { return nil }
         return bytes
@@ -111,24 +111,24 @@ struct SealedHeader {
 
 package enum SealError: Error, Equatable, Sendable, CustomStringConvertible {
     case notSealed
-    /// The file is written as text with a frame around it.
+    /// The file is ASCII-armored.
     case armored
     case badHeader
     case wrongKey(recipients: Int, tried: [String])
-    /// The authentication code of a piece is wrong.
+    /// A chunk failed authentication.
     case damaged(piece: UInt64)
     case cutOff
 
     package var description: String {
         switch self {
-        case .notSealed: "it is not sealed: it does not begin like a file of `age`"
-        case .armored: "it is armoured as text; decode it first: age -d, or base64 -d of the lines between the first and the last"
-        case .badHeader: "its head is damaged"
+        case .notSealed: "the file is not encrypted: it has no age header"
+        case .armored: "the file is ASCII-armored; decode it first with age -d, or with base64 -d on the lines between BEGIN and END"
+        case .badHeader: "the age header is damaged"
         case .wrongKey(let recipients, let tried):
-            "none of the keys opens it: it is sealed to \(recipients), and these were tried: "
+            "no key can decrypt the file, which is encrypted to \(recipients) recipient(s); keys tried: "
                 + (tried.isEmpty ? "none" : tried.joined(separator: ", "))
-        case .damaged(let piece): "it is damaged at byte \(piece * UInt64(ChaChaBox.pieceBytes)) of its content"
-        case .cutOff: "it ends early"
+        case .damaged(let piece): "the file is damaged at byte \(piece * UInt64(ChaChaBox.pieceBytes)) of its content"
+        case .cutOff: "the file ends early"
         }
     }
 }

@@ -1,8 +1,8 @@
-// Seals and opens data in the format of `age`: bytes in, bytes out, in constant memory. `age -d -i KEY` opens what `Sealer` writes,
-// and `Unsealer` opens what `age -r RECIPIENT` writes.
+// Streaming encryption and decryption in the format of `age`, in constant memory. `age -d -i KEY` decrypts the output of `Sealer`, and
+// `Unsealer` decrypts the output of `age -r RECIPIENT`.
 //
-// The content is split into pieces of 64 KiB. Each is encrypted together with its number and a flag for the last piece, so nobody
-// can change, move or remove a piece, or cut off the end, without being noticed.
+// The content is split into chunks of 64 KiB. Each chunk's nonce contains its number and a last-chunk flag, so modified, reordered or
+// removed chunks and truncation are all detected.
 
 import COpenSSL
 import Primitives
@@ -14,7 +14,7 @@ package final class Sealer {
     private var piece: UInt64 = 0
 
     package init(to recipients: [Recipient]) {
-        invariant(!recipients.isEmpty, "a file that is sealed to nobody is lost")
+        invariant(!recipients.isEmpty, "encryption needs at least one recipient")
         let fileKey = SecureRandom.bytes(SealedHeader.fileKeyBytes)
         let nonce = SecureRandom.bytes(16)
         head = SealedHeader.make(fileKey, to: recipients) + nonce
@@ -25,7 +25,7 @@ package final class Sealer {
         begin(&output)
         var at = 0
         while at < bytes.byteCount {
-            // A full piece is kept until more bytes arrive, because it may be the last.
+            // A full chunk is held back until more bytes arrive, because it may be the last.
             if pending.count == ChaChaBox.pieceBytes { close(isLast: false, &output) }
             let count = min(ChaChaBox.pieceBytes - pending.count, bytes.byteCount - at)
             pending.append(bytes.extracting(at..<at + count))
@@ -65,7 +65,7 @@ package final class Unsealer {
         pending.append(bytes)
         if box == nil { box = try begin() }
         guard let box else { return }
-        // Only the end shows which piece is the last. So a piece is opened only when there are more bytes after it.
+        // The last chunk is known only at the end of the input, so a chunk is decrypted here only if more bytes follow it.
         while pending.count - start > ChaChaBox.sealedBytes {
             try open(box, start..<start + ChaChaBox.sealedBytes, isLast: false, &output)
         }
@@ -76,10 +76,10 @@ package final class Unsealer {
     package func finish(into output: inout [UInt8]) throws(SealError) {
         if box == nil { box = try begin() }
         guard let box, pending.count - start >= ChaChaBox.codeBytes else { throw .cutOff }
-        // Only an empty file may have an empty piece.
+        // Only an empty file may have an empty chunk.
         if piece > 0 && pending.count - start == ChaChaBox.codeBytes { throw .damaged(piece: piece) }
         do throws(SealError) { try open(box, start..<pending.count, isLast: true, &output) } catch {
-            // If the file ends after a whole piece that is not marked as the last, the rest is missing.
+            // The file is truncated if it ends after a complete chunk that is not marked as the last.
             var rest: [UInt8] = []
             let isCut = box.open(pending[start...], ChaChaBox.nonce(piece, isLast: false), into: &rest)
             throw isCut || pending.count - start < ChaChaBox.sealedBytes ? .cutOff : error
@@ -122,7 +122,7 @@ package final class Unsealer {
 
     deinit { unsafe EVP_CIPHER_CTX_free(context) }
 
-    /// The nonce consists of 11 bytes for the piece's number, and one that marks the last piece.
+    /// The nonce is an 11-byte chunk number followed by one byte that marks the last chunk.
     static func nonce(_ piece: UInt64, isLast: Bool) -> [UInt8] {
         [0, 0, 0] + (0..<8).map { UInt8(truncatingIfNeeded: piece >> UInt64(56 - 8 * $0)) } + [isLast ? 1 : 0]
     }
@@ -141,7 +141,7 @@ package final class Unsealer {
         output += sealed
     }
 
-    /// Returns false, and appends nothing, when the data is not what was sealed.
+    /// Returns false and appends nothing if authentication fails.
     func open(_ sealed: ArraySlice<UInt8>, _ nonce: [UInt8], into output: inout [UInt8]) -> Bool {
         guard sealed.count >= Self.codeBytes else { return false }
         let size = sealed.count - Self.codeBytes

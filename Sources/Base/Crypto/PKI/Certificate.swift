@@ -1,19 +1,18 @@
-// One X.509 certificate, with the facts that we need from it: names, serial number, validity, key.
+// An X.509 certificate, with accessors for its names, serial number, validity and key.
 
 import COpenSSL
 import Glibc
 import Linux
 import Primitives
 
-// OpenSSL's certificates are reference counted and cached values in them are made under their own lock; nobody changes
-// one after it is made.
+// Sendable because the certificate is never modified after creation, and OpenSSL guards its reference count and cached values.
 @safe package final class Certificate: @unchecked Sendable {
     package let pointer: OpaquePointer
 
     /// Takes ownership of the reference.
     package init(owned pointer: OpaquePointer) { unsafe self.pointer = pointer }
 
-    /// Shares a certificate that belongs to somebody else.
+    /// Retains a certificate that the caller continues to own.
     package init(shared pointer: OpaquePointer) {
         unsafe X509_up_ref(pointer)
         unsafe self.pointer = pointer
@@ -52,7 +51,7 @@ import Primitives
         unsafe self.init(owned: pointer)
     }
 
-    // MARK: Facts
+    // MARK: Fields
 
     package var pem: [UInt8] {
         guard let bytes = unsafe PEMBytes.written({ bio in unsafe PEM_write_bio_X509(bio, pointer) }) else {
@@ -69,10 +68,10 @@ import Primitives
     package var commonName: String { subjectEntries(NID_commonName).last ?? "" }
     package var organizations: [String] { subjectEntries(NID_organizationName) }
     package var units: [String] { subjectEntries(NID_organizationalUnitName) }
-    /// Whether the authority may only certify certain names.
+    /// Whether this CA may only issue certificates for certain names.
     package var hasNameConstraints: Bool { unsafe X509_get_ext_by_NID(pointer, NID_name_constraints, -1) >= 0 }
 
-    /// The unit in the certificates of hosts, that is, of members and agents, which are never users. Authorities on hosts can only
+    /// The organizational unit in host certificates (members and agents), which never identify a user. Intermediate CAs on hosts can only
     /// issue certificates with this unit.
     package static let hostUnit = "covey host"
 
@@ -95,7 +94,7 @@ import Primitives
     package var subject: String { unsafe Self.oneLine(X509_get_subject_name(pointer)) }
     package var issuer: String { unsafe Self.oneLine(X509_get_issuer_name(pointer)) }
 
-    /// A name in the form of `subject` and `issuer`.
+    /// Formats an X.509 name in the same way as `subject` and `issuer`.
     package static func oneLine(_ name: OpaquePointer?) -> String {
         let bytes = unsafe PEMBytes.written { bio in
             unsafe covey_print_name(bio, name)
@@ -139,7 +138,7 @@ import Primitives
         return found
     }
 
-    /// How many further authorities may follow below this one; nil for any number.
+    /// The maximum number of intermediate CAs below this one; nil for no limit.
     package var pathLength: Int? {
         let length = unsafe X509_get_pathlen(pointer)
         return length < 0 ? nil : Int(length)
@@ -148,7 +147,7 @@ import Primitives
     package var isAuthority: Bool { unsafe X509_check_ca(pointer) == 1 }
 
     package var publicKey: PrivateKey {
-        guard let key = unsafe X509_get_pubkey(pointer) else { unreachable("a parsed certificate has a key OpenSSL knows") }
+        guard let key = unsafe X509_get_pubkey(pointer) else { unreachable("a parsed certificate has a key type that OpenSSL supports") }
         return unsafe PrivateKey(owned: key)
     }
 

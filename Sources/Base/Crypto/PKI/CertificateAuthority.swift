@@ -1,4 +1,4 @@
-// Creates certificates: self-signed ones, authorities, and those that an authority issues for keys and signing requests.
+// Creates certificates: self-signed ones, CAs, and those that a CA issues for keys and signing requests.
 //
 //     let ca = try CertificateAuthority.create(name: "prod-eu", validitySeconds: 10 * year, now: now)
 //     let key = try PrivateKey.generate()
@@ -19,10 +19,10 @@ package struct CertificateProfile: Sendable, Equatable {
     package var hosts: [String] = []
     package var usages: [Usage] = [.server, .client]
     package var isAuthority = false
-    /// How many further authorities may be between this one and a leaf; nil for any number.
+    /// The maximum number of intermediate CAs between this one and a leaf; nil for no limit.
     package var pathLength: Int?
-    /// For an authority: every certificate it issues must have a subject that begins with these organizations and units. OpenSSL
-    /// enforces this (name constraints). Go does not; because the extension is not critical, it need not refuse the certificate.
+    /// Name constraints for a CA: the subject of every certificate it issues must begin with these organizations and units. OpenSSL
+    /// enforces this. Go does not, but it still accepts the certificate because the extension is not critical.
     package var certifiesOnly: (organizations: [String], units: [String])? {
         get { constraint.map { ($0.organizations, $0.units) } }
         set { constraint = newValue.map { Constraint(organizations: $0.organizations, units: $0.units) } }
@@ -33,7 +33,7 @@ package struct CertificateProfile: Sendable, Equatable {
     package var notBefore: Int64
     package var notAfter: Int64
 
-    /// The validity begins five minutes before `now`, because clocks differ.
+    /// The validity begins five minutes before `now`, to allow for clock skew.
     package init(
         commonName: String = "", organizations: [String] = [], hosts: [String] = [], usages: [Usage] = [.server, .client],
         isAuthority: Bool = false, now: Int64, validitySeconds: Int64
@@ -75,8 +75,8 @@ package struct CertificateAuthority: Sendable {
         try CertificateBuilder.build(profile, subjectKey: key, issuer: certificate, issuerKey: self.key)
     }
 
-    /// Issues a certificate for the key in a request whose signature was checked. All other contents come from `profile`, because
-    /// names in the request are only wishes.
+    /// Issues a certificate for the key in a verified signing request. All other contents come from `profile`, because the names in the
+    /// request are not trusted.
     package func issue(_ profile: CertificateProfile, for request: SigningRequest) throws(PKIError) -> Certificate {
         try issue(profile, for: request.publicKey)
     }
@@ -103,7 +103,7 @@ enum CertificateBuilder {
         guard let pointer = unsafe X509_new() else { throw failure("certificate") }
         let certificate = unsafe Certificate(owned: pointer)
         unsafe X509_set_version(pointer, 2)
-        // A serial number has 127 random bits and never begins with zero. It is unique without any record, and positive in DER.
+        // The serial number is random, so it is unique without a counter. The top bits make it positive in DER, with no leading zero.
         var serial = SecureRandom.bytes(16)
         serial[0] = serial[0] & 0x7f | 0x40
         unsafe setSerial(X509_get_serialNumber(pointer), serial)

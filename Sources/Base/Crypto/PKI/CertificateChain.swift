@@ -1,11 +1,10 @@
-// Checks, before a certificate is used, whether those who trust a given bundle would accept it, at any time and for each of its
-// uses.
+// Verifies a certificate chain against a trust bundle for a given time and set of usages, before the certificate is deployed.
 
 import COpenSSL
 import Primitives
 
 package enum CertificateChain {
-    /// `chain`: the certificate first, then those between it and the bundle. Returns the first objection; nil when there is none.
+    /// `chain` is the leaf followed by its intermediates. Returns the first verification error; nil if the chain is valid.
     package static func problem(
         _ chain: [Certificate], trusted: [Certificate], usages: [CertificateProfile.Usage], at time: Int64
     ) -> String? {

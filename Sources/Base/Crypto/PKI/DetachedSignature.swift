@@ -35,14 +35,14 @@ package enum DetachedSignature {
 /// A public Ed25519 key on one line: `ed25519:` and its 32 bytes in base64.
 package enum PublicKeyText {
     private static let prefix = "ed25519:"
-    /// The bytes before the 32 bytes of a public key in its usual form (RFC 8410).
+    /// The DER prefix before the 32 key bytes in an Ed25519 SubjectPublicKeyInfo (RFC 8410).
     private static let header: [UInt8] = [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00]
 
     package static func text(_ key: PrivateKey) throws(PKIError) -> String {
         guard key.isEd25519 else { throw .unsupportedKey(algorithm: "Ed25519") }
         let lines = String(decoding: key.publicPEM, as: UTF8.self).split(separator: "\n").filter { !$0.hasPrefix("-----") }
         guard let der = Base64.decode(lines.joined().utf8), der.count == 44, Array(der.prefix(12)) == header else {
-            throw .library(what: "cannot write a public key", reason: "it has an unusual form")
+            throw .library(what: "cannot write a public key", reason: "unexpected DER encoding")
         }
         return prefix + Base64.encode(Array(der.dropFirst(12)))
     }
@@ -53,7 +53,7 @@ package enum PublicKeyText {
             return nil
         }
         let pem = "-----BEGIN PUBLIC KEY-----\n\(Base64.encode(header + bytes))\n-----END PUBLIC KEY-----\n"
-        // Any 32 bytes are accepted here. Whether they are a valid key shows when something is verified.
+        // Any 32 bytes are accepted here. An invalid key fails later, when a signature is verified.
         return try? PrivateKey.publicKey(pem: Array(pem.utf8), source: "key")
     }
 }

@@ -1,14 +1,13 @@
-// Handles certificates whose issuer has the same name as they have, for example an authority "O=etcd" with certificates "O=etcd".
+// Verifies certificates whose subject equals their issuer's, for example a CA "O=etcd" that issued certificates "O=etcd".
 //
-// Go's tools leave the issuer's key out of such certificates. OpenSSL then goes by the names and takes them for self-signed. etcd
-// accepts them, so existing clusters have them. Here the signature decides: if one of the trusted authorities made it, the chain
-// may end at such a certificate. Its time, use and names are checked as always.
+// Go's tools omit the issuer's key identifier from such certificates, so OpenSSL compares the names and treats them as self-signed. etcd
+// accepts them, so existing clusters have them. This code checks the signature instead: if a trusted CA signed the certificate, the chain
+// may end there. Validity, usage and names are checked as usual.
 
 import COpenSSL
 
 package enum Namesake {
-    /// Does the same as `X509_verify_cert`, but also accepts these certificates. `purpose`: what the authority must be allowed to
-    /// issue certificates for.
+    /// Like `X509_verify_cert`, but also accepts these certificates. The CA must be allowed to issue certificates for `purpose`.
     package static func verify(_ context: OpaquePointer, purpose: Int32) -> Int32 {
         guard let leaf = unsafe X509_STORE_CTX_get0_cert(context), let issuer = unsafe namesake(of: leaf, context, purpose) else {
             return unsafe X509_verify_cert(context)
@@ -20,7 +19,7 @@ package enum Namesake {
         unsafe X509_VERIFY_PARAM_set_flags(X509_STORE_CTX_get0_param(context), UInt(X509_V_FLAG_PARTIAL_CHAIN))
         let verdict = unsafe X509_verify_cert(context)
         guard verdict == 1 else { return verdict }
-        // The chain is known as for every other connection; it holds a reference to each of its certificates.
+        // Set the verified chain as a normal verification would. The chain holds a reference to each of its certificates.
         let chain = unsafe covey_certificates_new()
         unsafe X509_up_ref(leaf)
         unsafe X509_up_ref(issuer.pointer)
@@ -34,7 +33,7 @@ package enum Namesake {
     private static func namesake(of leaf: OpaquePointer, _ context: OpaquePointer, _ purpose: Int32) -> Certificate? {
         let name = unsafe X509_get_issuer_name(leaf)
         guard unsafe X509_NAME_cmp(X509_get_subject_name(leaf), name) == 0 else { return nil }
-        // Signatures that do not match are not errors of the session.
+        // A signature mismatch here must not stay in OpenSSL's error queue, where it would look like an error of the TLS session.
         defer { ERR_clear_error() }
         guard unsafe X509_self_signed(leaf, 1) != 1, unsafe isSignedStrongly(leaf),
             let found = unsafe X509_STORE_CTX_get1_certs(context, name)
@@ -54,7 +53,7 @@ package enum Namesake {
         return nil
     }
 
-    /// OpenSSL checks this for every signature except that of the last certificate in a chain, and the leaf will be the last.
+    /// OpenSSL checks the strength of every signature except that of the last certificate in a chain, and the leaf will be the last.
     private static func isSignedStrongly(_ leaf: OpaquePointer) -> Bool {
         var bits: Int32 = 0
         return unsafe X509_get_signature_info(leaf, nil, nil, &bits, nil) == 1 && bits >= 112

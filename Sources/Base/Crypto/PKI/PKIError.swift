@@ -1,5 +1,4 @@
-// What can be wrong with keys and certificates. Each case names the file or the object, so that an operator knows where to look;
-// `description` says what to do.
+// Errors about keys and certificates. Each case names the affected file or object, and `description` includes the remedy.
 
 import COpenSSL
 import Linux
@@ -30,7 +29,7 @@ package enum PKIError: Error, Equatable, Sendable, CustomStringConvertible {
         case .malformedKey(let source, let reason):
             "\(source) holds a private key that cannot be read (encrypted keys are not supported): \(reason)"
         case .mismatch(let certificate, let key):
-            "private key \(key) does not belong to certificate \(certificate); give the files of one pair"
+            "private key \(key) does not belong to certificate \(certificate); use a matching certificate and key"
         case .malformedRevocationList(let source, let reason): "\(source) is not a certificate revocation list: \(reason)"
         case .malformedRequest(let reason): "certificate signing request cannot be used: \(reason)"
         case .unsupportedKey(let algorithm): "a key for \(algorithm) is needed"

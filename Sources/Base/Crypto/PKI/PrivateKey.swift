@@ -4,7 +4,7 @@ import COpenSSL
 import Linux
 import Primitives
 
-// OpenSSL's keys are reference counted and safe to use from several threads when nobody changes them; nobody does.
+// Sendable because the key is never modified, and OpenSSL's reference counting is thread-safe.
 @safe package final class PrivateKey: @unchecked Sendable {
     package enum Kind: Sendable, Equatable {
         case p256, p384, p521, ed25519

@@ -1,5 +1,4 @@
-// The certificates of --auto-tls and --peer-auto-tls. They are created once, in a folder of the data directory, and used from then
-// on.
+// The certificates for --auto-tls and --peer-auto-tls. They are created once, inside the data directory, and then reused.
 
 import Primitives
 
@@ -22,13 +21,13 @@ package struct SelfSignedFiles: Equatable, Sendable {
         }
         try KeyFile.makeFolder(folder)
         let key = try PrivateKey.generate(.p521)
-        // Members also show this certificate when they connect, so it must be valid for both roles.
+        // Members also present this certificate when they connect to peers, so it must be valid for both roles.
         var profile = CertificateProfile(
             organizations: ["etcd"], hosts: unique(hosts), usages: isPeer ? [.server, .client] : [.server], now: now,
             validitySeconds: Int64(clamping: years) &* yearSeconds)
         profile.notBefore = now
         let certificate = try Certificate.selfSigned(profile, key)
-        // The key is written first. After a crash in between, the pair is made anew.
+        // The key is written first. After a crash between the two writes, both files are regenerated.
         try KeyFile.write(key.pem, to: files.key, mode: 0o600)
         try KeyFile.write(certificate.pem, to: files.certificate, mode: 0o644)
         return files

@@ -1,9 +1,9 @@
-// A request to certify a key (PKCS#10). Its signature proves that the sender has the key.
+// A certificate signing request (PKCS#10). Its signature proves that the sender has the private key.
 
 import COpenSSL
 import Primitives
 
-// Never changed after it is made.
+// Sendable because the request is never modified after creation.
 @safe package final class SigningRequest: @unchecked Sendable {
     let pointer: OpaquePointer
 

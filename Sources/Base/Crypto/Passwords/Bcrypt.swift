@@ -1,5 +1,5 @@
-// bcrypt through the system's crypt library, with `$2a$` hashes as etcd stores them: 22 letters of salt and 31 of digest. One hash
-// takes about 60 ms at cost 10. Calls share nothing, so any thread may make them.
+// bcrypt through the system's crypt library, with `$2a$` hashes as etcd stores them: 22 characters of salt and 31 of digest. One hash takes
+// about 60 ms at cost 10. Calls share no state, so they are thread-safe.
 
 import CCrypt
 import Glibc
@@ -11,7 +11,7 @@ package struct Bcrypt: PasswordHasher {
 
     package let cost: Int
 
-    /// A cost outside `costs` is replaced by the default, as the flag's description says.
+    /// A cost outside `costs` is replaced by the default, as documented for the flag.
     package init(cost: Int = costDefault) {
         self.cost = Bcrypt.costs.contains(cost) ? cost : Bcrypt.costDefault
     }
@@ -52,7 +52,7 @@ package struct Bcrypt: PasswordHasher {
         return text
     }
 
-    /// Compares every byte, wherever the first difference is.
+    /// Compares every byte, so the time does not depend on the position of the first difference.
     static func constantTimeEqual(_ a: Bytes, _ b: Bytes) -> Bool {
         guard a.count == b.count else { return false }
         var difference: UInt8 = 0

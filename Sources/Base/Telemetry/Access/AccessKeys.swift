@@ -1,5 +1,5 @@
-// The keys a call asked for, as they travel from the thread that answers clients to the one that writes the access log: a list of bytes,
-// copied while the request is at hand. Their text is made later.
+// The keys of one request, packed into bytes for the handover from the serving thread to the access-log thread. They are copied while the
+// request is still available, and formatted later.
 //
 //     VERB(1) KEY-LENGTH(2) END-LENGTH(2) KEY END    for each; the end is empty for a single key, as in requests
 
@@ -23,12 +23,12 @@ package struct AccessKeys: Sendable {
     private static let headBytes = 5
 
     package private(set) var bytes: Bytes = []
-    /// Keys that did not fit.
+    /// The number of keys that did not fit.
     package var leftOut = 0
 
     package init() {}
 
-    /// Keeps its memory for the next call's.
+    /// Keeps the capacity for the next request.
     package mutating func removeAll() {
         bytes.removeAll(keepingCapacity: true)
         leftOut = 0
@@ -37,7 +37,7 @@ package struct AccessKeys: Sendable {
     package var isEmpty: Bool { bytes.isEmpty && leftOut == 0 }
 
     package mutating func append(_ verb: Verb, _ key: RawSpan, _ end: RawSpan) {
-        // One more than is shown, so that it is known that something was cut off.
+        // Keep one byte more than is logged, so that the formatter can detect truncation.
         let keyCount = min(key.byteCount, AccessKeyText.bytesMax + 1), endCount = min(end.byteCount, AccessKeyText.bytesMax + 1)
         let count = Self.headBytes + keyCount + endCount
         guard bytes.count + count <= Self.bytesMax else {
@@ -55,7 +55,7 @@ package struct AccessKeys: Sendable {
         }
     }
 
-    /// Goes through a list that `append` made.
+    /// Iterates over a list that `append` built.
     static func forEach(in list: RawSpan, _ body: (Verb, _ key: RawSpan, _ end: RawSpan) -> Void) {
         var place = 0
         while place < list.byteCount {

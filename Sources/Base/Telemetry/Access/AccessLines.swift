@@ -1,19 +1,19 @@
-// Makes the lines of the access log: who asked for which keys, from where, and what came of it. Never a value.
+// Formats access-log lines: who accessed which keys, from where, and with what outcome. Values are never logged.
 //
 //     {"ts":"2026-12-23T20:31:49.123Z","call":"Put","keys":[{"put":"/team-a/x"}],"revision":812,"changed":true,
 //      "user":"alice","certificate":"kube-apiserver","from":"10.0.0.5:41234","bytes":310,"microseconds":1840,"outcome":"ok"}
 //
-// What strangers choose is written so that no terminal obeys it and no line can be forged: keys as `AccessKeyText` has them.
+// Client-controlled text is escaped with `AccessKeyText`, so that it cannot forge a line or control a terminal.
 
 import Primitives
 
-/// Belongs to one thread, which may write many lines of the same moment.
+/// Not thread-safe. It caches the formatted timestamp, which consecutive lines often share.
 package struct AccessLines {
-    /// A line is never longer: who reads backwards looks no further for its beginning.
+    /// The maximum length of a line. A backward search relies on this bound to find the start of a line.
     package static let lineBytesMax = 32 << 10
     package static let keysBytesMax = 16 << 10
     package static let nameBytesMax = 256
-    /// For what surrounds keys and names: marks, numbers, the time.
+    /// An upper bound for everything in a line except keys and names: punctuation, numbers and the timestamp.
     private static let aroundBytes = 512
 
     private var second: UInt64 = 0
@@ -54,7 +54,7 @@ package struct AccessLines {
         }
     }
 
-    /// Name and address, as each line of that caller has them.
+    /// Formats the certificate name and address, which all lines of one caller share.
     package static func caller(certificate: String?, address: String) -> Bytes {
         let names = (certificate.map { Bytes($0.utf8) } ?? [], Bytes(address.utf8))
         var text: Bytes = []
@@ -65,7 +65,7 @@ package struct AccessLines {
         return text
     }
 
-    /// A line with the number of calls that have no line of their own. `counter` names the reason.
+    /// Appends a line with the number of requests that were not logged individually. `counter` names the reason.
     package mutating func append(counter: String, _ count: Int, at time: UInt64, to text: inout Bytes) {
         note(time)
         text += "{\"ts\":\"".utf8
@@ -73,7 +73,7 @@ package struct AccessLines {
         text += "\",\"\(counter)\":\(count)}\n".utf8
     }
 
-    /// As it stands in each line of a successful call: who looks for a revision looks for this text.
+    /// Appends the revision of a successful request. `AccessSearch` searches for exactly this text.
     static func append(revision: Int64, isChange: Bool, to output: inout OutputSpan<UInt8>) {
         output.append(",\"revision\":")
         output.append(decimal: UInt64(revision))
@@ -84,7 +84,7 @@ package struct AccessLines {
         let start = output.count
         var leftOut = leftOut
         AccessKeys.forEach(in: keys) { verb, key, end in
-            // Room for both, each byte written out, and for what is around them.
+            // Reserve space for a fully escaped key and range end, plus punctuation.
             guard output.count - start + 10 * AccessKeyText.bytesMax + 64 <= keysBytesMax else {
                 leftOut += 1
                 return
@@ -111,7 +111,7 @@ package struct AccessLines {
         output.append("\"")
     }
 
-    /// `2026-12-23T20:31:49.123Z`: only the milliseconds differ within a second.
+    /// Updates the cached timestamp (`2026-12-23T20:31:49.123Z`). Within one second, only the milliseconds are rewritten.
     private mutating func note(_ time: UInt64) {
         let now = time / 1_000_000
         if now == milliseconds { return }
@@ -124,8 +124,8 @@ package struct AccessLines {
     }
 }
 
-/// A key inside a JSON string: printable ASCII as it is, a backslash doubled, any other byte as `\x1b`. The backslashes of these
-/// are written twice, because JSON takes one away.
+/// Escapes a key for a JSON string: printable ASCII is unchanged, a backslash is doubled, and any other byte becomes `\x1b`. The
+/// backslashes of these escapes are then doubled again for JSON.
 package enum AccessKeyText {
     package static let bytesMax = 1_024
 
@@ -133,14 +133,14 @@ package enum AccessKeyText {
         text.append(addingCapacity: 5 * min(key.byteCount, bytesMax) + 3) { append(key, bytesMax: bytesMax, to: &$0) }
     }
 
-    /// Five times the room of the key is needed, and three bytes.
+    /// `output` needs free capacity for five times the key's length, plus three bytes.
     static func append(_ key: RawSpan, bytesMax: Int = bytesMax, to output: inout OutputSpan<UInt8>) {
         let shown = key.extracting(first: min(key.byteCount, bytesMax))
         if isPlain(shown) { output.append(shown) } else { escape(shown, to: &output) }
         if shown.byteCount < key.byteCount { output.append("...") }
     }
 
-    /// As nearly all keys are. Eight bytes are looked at together.
+    /// Whether the key needs no escaping, which is true of nearly all keys. Checks eight bytes at a time.
     private static func isPlain(_ key: RawSpan) -> Bool {
         var place = 0
         while place + 8 <= key.byteCount {
@@ -155,8 +155,8 @@ package enum AccessKeyText {
         return true
     }
 
-    /// The highest bit of each byte says what is wrong with it: it is set already, or a subtraction borrows, or an addition carries.
-    /// (A borrow may reach the next byte; then one was wrong anyway.)
+    /// A byte that needs escaping ends up with its top bit set: it was set already, or a subtraction borrows, or an addition carries. A
+    /// borrow may spill into the next byte, but only if some byte needs escaping anyway.
     private static func arePlain(_ bytes: UInt64) -> Bool {
         let ones: UInt64 = 0x0101_0101_0101_0101
         func hasZero(_ value: UInt64) -> UInt64 { (value &- ones) & ~value }
@@ -179,7 +179,7 @@ package enum AccessKeyText {
         }
     }
 
-    /// For a line of the log.
+    /// The escaped key as a string, for log messages.
     package static func text(_ key: Bytes) -> String {
         var text: Bytes = []
         append(key.rawSpan, to: &text)
@@ -188,7 +188,7 @@ package enum AccessKeyText {
 
     private static func digit(_ value: UInt8) -> UInt8 { value < 10 ? 0x30 + value : 0x57 + value }
 
-    /// What `append` made the text of, when it was not too long for it.
+    /// Reverses the escaping of `append`. A key that was truncated cannot be recovered.
     package static func key(_ text: String) -> Bytes? {
         var key: Bytes = []
         var rest = Bytes(text.utf8)[...]
@@ -217,7 +217,7 @@ extension OutputSpan where Element == UInt8 {
         text.withUTF8Buffer { letters in unsafe append(RawSpan(_unsafeBytes: UnsafeRawBufferPointer(letters))) }
     }
 
-    /// Without the memory that a text would take, and without a division by what is not known beforehand: those are slow.
+    /// Appends a decimal number without allocating a string, and divides only by a constant, which is fast.
     @_lifetime(self: copy self)
     fileprivate mutating func append(decimal number: UInt64) {
         var digits = InlineArray<20, UInt8>(repeating: 0)

@@ -1,9 +1,9 @@
-// Calls on their way from the thread that answers clients to the one that writes the access log. The first one only copies numbers and
-// bytes into a page, some hundred instructions for a call; a full page changes hands as a whole.
+// A batch of access records, passed from the serving thread to the access-log thread. The serving thread only copies numbers and bytes, a
+// few hundred instructions per request, and hands over a full batch at once.
 
 import Primitives
 
-/// The methods that the access log tells of.
+/// The methods that the access log records.
 package enum AccessedMethod: UInt8, CaseIterable, Sendable {
     case range, put, deleteRange, txn, read, rangeStream, snapshot, watch, leaseRevoke, leaseExpired
 
@@ -23,20 +23,20 @@ package enum AccessedMethod: UInt8, CaseIterable, Sendable {
     }
 }
 
-/// What is told of one call, but for its texts.
+/// The fixed-size fields of one access record.
 package struct AccessRecord: Sendable {
     package var method: AccessedMethod
-    /// Nanoseconds since 1970, when it was answered.
+    /// The time of the response, in nanoseconds since 1970.
     package var time: UInt64 = 0
     package var nanoseconds: UInt64 = 0
-    /// The store's when it was answered; zero when it failed. With `isChange` it is the revision this call has made.
+    /// The store's revision at the time of the response; zero if the request failed. With `isChange`, this request created it.
     package var revision: Int64 = 0
     package var isChange = false
-    /// Of the request for a change, of the answer for a read.
+    /// The size of the request for a write, or of the response for a read.
     package var byteCount = 0
-    /// Which of the page's callers asked.
+    /// An index into the batch's list of callers.
     package var caller = 0
-    /// Keys that did not fit.
+    /// The number of keys that did not fit.
     var leftOut = 0
 
     package init(_ method: AccessedMethod) { self.method = method }
@@ -49,12 +49,12 @@ package struct AccessPage: Sendable {
 
     private var bytes: Bytes = []
     package private(set) var count = 0
-    /// When the last call was answered.
+    /// The time of the last response in the batch.
     private(set) var time: UInt64 = 0
-    /// Names and addresses, as lines have them. Each stands here once, however much it asks for.
+    /// The formatted name and address of each caller, stored once per batch.
     private var callers: [Bytes] = []
 
-    /// Refused calls since the previous page that were only counted.
+    /// The number of refused requests since the previous batch that were counted but not logged.
     private(set) var omittedRefusals = 0
 
     package init() {}
@@ -66,16 +66,16 @@ package struct AccessPage: Sendable {
 
     package var isEmpty: Bool { count == 0 }
 
-    /// The memory it takes.
+    /// The approximate memory use in bytes.
     var weight: Int { Self.bytesMax + callers.reduce(0) { $0 + 64 + $1.count } }
 
-    /// The number that stands for the caller on this page.
+    /// Adds a caller and returns its index in this batch.
     package mutating func add(caller: Bytes) -> Int {
         callers.append(caller)
         return callers.count - 1
     }
 
-    /// `failure`: what the client was told; empty when it got what it wanted. False without room for it.
+    /// `failure` is the error returned to the client; empty on success. Returns false if the batch is full.
     package mutating func append(_ record: AccessRecord, keys: AccessKeys, user: Bytes = [], failure: Bytes = []) -> Bool {
         guard bytes.count + Self.headBytes + keys.bytes.count + 2 * Self.textBytesMax <= Self.bytesMax else { return false }
         append(record, keys.bytes.rawSpan, leftOut: keys.leftOut, user.rawSpan, failure.rawSpan)
@@ -101,7 +101,7 @@ package struct AccessPage: Sendable {
         }
     }
 
-    /// Each record with its keys, its caller as lines have it, its user, and what it was told.
+    /// Visits each record with its keys, its formatted caller, its user and its error.
     func forEach(_ body: (AccessRecord, _ keys: RawSpan, _ caller: Bytes, _ user: RawSpan, _ failure: RawSpan) -> Void) {
         let all = bytes.rawSpan
         var place = 0

@@ -1,5 +1,5 @@
-// Finds who changed a key last, in the access log of one member: from the newest line back, through the files it was rotated into.
-// A change is known by the revision it made; a key that is gone has none, and is looked for by name.
+// Finds the last change of a key in one member's access log, searching from the newest line back through the rotated files. A change is
+// identified by its revision. A deleted key has no revision, so it is searched for by name.
 
 import Glibc
 import JSON
@@ -7,12 +7,12 @@ import Linux
 import Primitives
 
 package struct AccessSearch: Sendable {
-    /// Zero: the last change of the key, whichever it was.
+    /// The revision to find; zero for the most recent change of the key.
     package let revision: Int64
     package let key: Bytes
-    /// What the line has in any case.
+    /// A substring that every matching line contains.
     private let mark: BytePattern
-    /// The key as a line has it.
+    /// The key as it is escaped in the log.
     private let name: BytePattern
 
     package init(revision: Int64, key: Bytes) {
@@ -31,7 +31,7 @@ package struct AccessSearch: Sendable {
     }
 
     package struct Found: Sendable, Equatable {
-        /// As it stands in the log.
+        /// The matching line; nil if there is none.
         package var line: JSONValue?
         /// When the oldest line was written; nil in an empty log.
         package var since: String?
@@ -42,10 +42,10 @@ package struct AccessSearch: Sendable {
         }
     }
 
-    /// Read at a time.
+    /// The number of bytes read at a time.
     var blockBytes = 1 << 20
 
-    /// Throws when the newest file cannot be read. Older ones may go while this looks.
+    /// Throws if the current file cannot be read. Rotated files may be deleted during the search, and are then skipped.
     package func run(in path: String) throws(SystemError) -> Found {
         var found = Found()
         for (place, file) in RotatingFileSink.files(of: path).enumerated() {
@@ -65,39 +65,39 @@ package struct AccessSearch: Sendable {
 
     private static func time(_ line: ArraySlice<UInt8>) -> String? { (try? JSONValue(parsing: Bytes(line)))?["ts"]?.string }
 
-    /// The line, if it tells of the change. Asked of each of many: most are passed over by their bytes.
+    /// Returns the parsed line if it records the change. Most lines are rejected by a byte search, without parsing.
     package func match(_ line: Bytes) -> JSONValue? {
         guard mark.isIn(line) else { return nil }
         if revision == 0, !name.isIn(line), !Self.ranged.isIn(line) { return nil }
         guard let json = try? JSONValue(parsing: line) else { return nil }
-        // What was cut off may have been the key. A revision has one maker, but for what was written before a restore.
+        // A truncated key list may have contained the key. The revision alone then suffices, because it is unique except across a restore.
         let isWhole = key.count <= AccessKeyText.bytesMax && json["keys"]?.array?.contains { $0["more"] != nil } == false
         return names(json) || revision > 0 && !isWhole ? json : nil
     }
 
     private static let ranged = BytePattern(Bytes("\"end\":".utf8))
 
-    /// Whether a put or a deletion of this line is of the key.
+    /// Whether a put or delete in this line affects the key.
     private func names(_ json: JSONValue) -> Bool {
         json["keys"]?.array?.contains { item in
             if let put = item["put"]?.string { return AccessKeyText.key(put) == key }
             guard let first = item["delete"]?.string.flatMap(AccessKeyText.key) else { return false }
             guard let end = item["end"]?.string.flatMap(AccessKeyText.key) else { return first == key }
-            // A zero byte stands for no end.
+            // A zero byte means that the range has no upper bound.
             return !key.lexicographicallyPrecedes(first) && (end == [0] || key.lexicographicallyPrecedes(end))
         } ?? false
     }
 
-    /// From the end, block by block; a line that lies across a border is read with the earlier block.
+    /// Searches backwards, block by block. A line that spans two blocks is read with the earlier block.
     private func last(_ descriptor: Int32) -> JSONValue? {
         var end = Int(lseek(descriptor, 0, SEEK_END))
         while end > 0 {
             let start = max(0, end - blockBytes)
             let block = Self.text(descriptor, at: start, count: end - start)
-            // The file is another one now.
+            // The file was truncated during the search.
             guard block.count == end - start else { return nil }
             let first = start == 0 ? 0 : block.firstIndex(of: 0x0a).map { $0 + 1 } ?? block.count
-            // No line of ours is that long.
+            // The block has no line start, and no valid line is that long.
             if first == block.count { return nil }
             if mark.isIn(block) {
                 for line in block[first...].split(separator: 0x0a).reversed() {
@@ -121,10 +121,10 @@ package struct AccessSearch: Sendable {
     }
 }
 
-/// A text that is looked for in long ones, most of which is passed over: Horspool's way.
+/// A substring search with the Boyer-Moore-Horspool algorithm.
 private struct BytePattern: Sendable {
     private let bytes: Bytes
-    /// How far to go on, by the byte below the pattern's end.
+    /// The shift distance, indexed by the text byte at the pattern's last position.
     private let skips: [Int]
 
     init(_ bytes: Bytes) {

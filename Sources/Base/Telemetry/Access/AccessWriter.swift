@@ -1,5 +1,5 @@
-// Writes the access log on a thread of its own: a disk that is slow, full or gone never holds up whoever answers clients. What
-// waits is bounded; beyond that records are left out, counted, and the log says how many as soon as it can.
+// Writes the access log on its own thread, so that a slow, full or failed disk never delays client requests. The queue is bounded. Excess
+// records are dropped and counted, and the count is logged at the next successful write.
 
 import Glibc
 import Linux
@@ -22,13 +22,13 @@ package final class AccessWriter: Sendable {
     private let waitingBytes = Atomic(0)
     private let lost = Atomic(0)
 
-    /// Records nobody will read, since the start.
+    /// The number of records dropped since startup.
     package var lostCount: Int { lost.load(ordering: .relaxed) }
 
-    /// All that was handed over is written.
+    /// Whether all queued records have been written.
     package var isIdle: Bool { waitingBytes.load(ordering: .relaxed) == 0 }
 
-    /// `place`: a file, or the journal.
+    /// `place` is a file path, or `systemd/journal`.
     package convenience init(to place: String, _ rotation: LogRotation) throws(SystemError) {
         if place == Self.journal {
             self.init(.journal(try JournalSink(identifier: Self.journalIdentifier, message: .bare)))
@@ -46,11 +46,11 @@ package final class AccessWriter: Sendable {
         }.detach()
     }
 
-    /// Of the thread that writes.
+    /// State owned by the writer thread.
     private struct Pen {
         var lines = AccessLines()
         var text: Bytes = []
-        /// Of the records that were lost.
+        /// The number of lost records that have already been reported in the log.
         var toldCount = 0
         /// The last write may have ended within a line.
         var isTorn = false
@@ -64,7 +64,7 @@ package final class AccessWriter: Sendable {
 
     private func lose(_ count: Int) { lost.add(count, ordering: .relaxed) }
 
-    /// Before the process ends. A disk that does not answer is not waited for.
+    /// Flushes the queue before the process exits, waiting at most one second for the disk.
     package func finish() {
         queue.close()
         queue.waitUntilDone(atMost: 1_000_000_000)
@@ -87,7 +87,7 @@ package final class AccessWriter: Sendable {
             page.forEach { record, keys, caller, user, failure in
                 pen.text.removeAll(keepingCapacity: true)
                 pen.lines.append(record, keys: keys, caller: caller, user: user, failure: failure, to: &pen.text)
-                // By this field `covey who` finds it among millions.
+                // `covey who` uses this indexed field to find the record among millions.
                 journal.write(Self.journalRecord(pen.text, record.time, changed: record.isChange ? record.revision : nil))
             }
         }

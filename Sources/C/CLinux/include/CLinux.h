@@ -31,7 +31,7 @@ int covey_epoll_control(int epoll, int operation, int descriptor, uint32_t event
 uint64_t covey_event_data(const struct epoll_event *event);
 uint32_t covey_event_bits(const struct epoll_event *event);
 
-// Those of the calling thread: for a major one it has waited for the disk.
+// The page faults of the calling thread. A major fault means that it waited for the disk.
 struct covey_faults { long major, minor; };
 struct covey_faults covey_page_faults(void);
 
@@ -42,23 +42,23 @@ int covey_allocate(int descriptor, int64_t length);
 // Makes writes to a file bypass the page cache, or not (O_DIRECT). Returns 0 or errno.
 int covey_bypass_cache(int descriptor, int bypass);
 
-// Tells the kernel to begin writing a file's cached data, without waiting for it. Returns 0 or errno.
+// Starts writeback of a file's cached data, without waiting for it. Returns 0 or errno.
 int covey_start_writeback(int descriptor);
 
-// True if the kernel reports that a time service keeps the clock.
+// True if the kernel reports that the clock is NTP-synchronized.
 int covey_clock_is_synchronised(void);
 
-// Starts an open program in a session of its own, with an empty environment and without any way to gain rights. If there is a
-// `user`, the program runs as that user and only in that group, and without a network if this process is allowed to remove it.
-// Returns the id of the process, or -1 and sets errno.
+// Executes the open binary `program` in a new session, with an empty environment and with no_new_privs set. If `user` is not 0, the child
+// runs as that user and only in `group`, and in an empty network namespace if this process may create one. Returns the process ID, or -1
+// and sets errno.
 int covey_spawn_confined(int program, char *const *words, int input, int output, unsigned user, unsigned group);
 
 // True if a child has ended. The child can still be waited for.
 int covey_has_ended(int process);
 
-// The CRC-32C of some bytes by the processor's own instruction. `crc`: as it is between two steps, all bits turned over.
+// Updates a CRC-32C with the CPU instruction. `crc` is the internal state, which is the checksum with all bits inverted.
 typedef uint32_t (*covey_crc32c)(uint32_t crc, const void *bytes, long count);
-// Null on a processor without it.
+// Returns null if the CPU lacks the instruction.
 covey_crc32c covey_crc32c_instruction(void);
 
 // The magic number of the file system of a path; 0 if it cannot be determined.
