@@ -1,18 +1,18 @@
-// The release whose etcdctl and etcdutl we imitate. Each release line of etcd has tools of its own: commands and flags came and
-// went, and tables and texts differ. Scripts are written for one of them.
+// The etcd release whose etcdctl and etcdutl are emulated. Commands, flags, tables and messages differ between releases, and scripts are
+// written for one of them.
 //
-//     --api-level 3.6         the tool of that release: what it has, what it prints, how it refuses
-//     auto, the default       takes what any of them takes; answers look as those of the tool that came with the member asked
+//     --api-level 3.6         exactly that release's commands, output and errors
+//     auto, the default       accepts the commands and flags of all releases; the output matches the release of the member
 //
-// The variable ETCDCTL_API_LEVEL (ETCDUTL_API_LEVEL) says the same for every call.
+// The variables ETCDCTL_API_LEVEL and ETCDUTL_API_LEVEL set a default for the flag.
 
 import CLI
 import Compatibility
 
 package struct ToolRelease: Sendable, Equatable {
-    /// The chosen release; nil for none in particular.
+    /// The chosen release; nil for `auto`.
     package let level: Level?
-    /// Whether the program was called by the name of etcd's tool. Then help lists only what that tool has.
+    /// Whether the binary was invoked as etcdctl or etcdutl. Help then lists only what that tool has.
     package let isEtcds: Bool
 
     package init(_ level: Level?, isEtcds: Bool) {
@@ -23,7 +23,7 @@ package struct ToolRelease: Sendable, Equatable {
     /// The release whose help is shown and that `version` reports.
     package var shownLevel: Level { level ?? .usual }
 
-    // MARK: What a release has
+    // MARK: Commands and options by release
 
     /// Options that were added in a release. Older releases refuse them. When no release is chosen they are accepted, but under
     /// etcd's name the help, which is that of 3.5, does not list them.
@@ -66,7 +66,7 @@ package struct ToolRelease: Sendable, Equatable {
     /// Hidden under etcd's names, because etcd's tools do not have it.
     static func option(hidden: Bool) -> Option {
         Option(
-            optionName, default: "auto", "release of etcd whose tool this is: 3.5, 3.6, 3.7, or auto, which follows the member",
+            optionName, default: "auto", "etcd release to emulate: 3.5, 3.6, 3.7, or auto to match the member's version",
             choices: ["auto"] + Level.all.map(\.name), hidden: hidden)
     }
 

@@ -1,4 +1,4 @@
-// The commands that run clusters, for the operator's machine and for hosts, as one tree.
+// The cluster management commands, for both the operator's machine and the hosts, as one tree.
 
 import Agent
 import CoveyCLI
@@ -10,7 +10,7 @@ enum Commands {
 
     /// Nil when the arguments name none of these commands.
     static func run(_ words: [String]) -> Int32? {
-        // Two commands that only programs call.
+        // Internal commands, which only Covey itself invokes.
         if words.first == MemberProcess.word { return MemberProcess.become(Array(words.dropFirst())) }
         return AgentCommands.enrolment(words) ?? tree.run(words)
     }

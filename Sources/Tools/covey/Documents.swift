@@ -24,16 +24,16 @@ enum Documents {
 
     static func completion(_ words: [String]) -> Int32 {
         guard words.count == 1, let shell = Shell(rawValue: words[0]) else {
-            ServerProgram.complain("covey completion: say for which shell: bash, zsh or fish")
+            ServerProgram.complain("covey completion: specify a shell: bash, zsh or fish")
             return 2
         }
         print(Completion(root: everything).script(for: shell), terminator: "")
         return 0
     }
 
-    /// Of the two above.
+    /// Prints the help of `covey man` or `covey completion`.
     static func help(_ name: String) -> Int32 {
-        guard let command = everything.find([name]) else { unreachable("\(name) is one of them") }
+        guard let command = everything.find([name]) else { unreachable("no command is called \(name)") }
         let usage = GroupedUsage(root: everything, version: ProgramVersion.covey, apiVersion: ProgramVersion.etcd)
         print(usage.text([name], command), terminator: "")
         return 0
@@ -42,7 +42,7 @@ enum Documents {
     // MARK: Parts
 
     private struct Page {
-        /// The name of the file, which consists of the program and the section.
+        /// The file name, such as `covey-ctl.1`.
         var name: String
         var text: () -> String
     }
@@ -50,7 +50,7 @@ enum Documents {
     private static var pages: [Page] {
         var pages = [
             Page(name: "covey.1") { overview },
-            Page(name: "covey-ctl.1") { toolPage(CtlProgram.commands, "talk to an etcd-compatible server", "ETCDCTL") },
+            Page(name: "covey-ctl.1") { toolPage(CtlProgram.commands, "command line client for etcd-compatible servers", "ETCDCTL") },
             Page(name: "covey-util.1") {
                 toolPage(UtilProgram.commands, "work on snapshot files and data directories", nil)
             },
@@ -69,8 +69,8 @@ enum Documents {
         ManPage(
             program: "covey", summary: "an etcd-compatible server, its tools, and the commands that run clusters of it",
             description:
-                "One executable with many programs; the first word chooses one. Called as etcd, etcdctl or etcdutl, "
-                + "it behaves like those programs.",
+                "A single binary whose first argument selects the command. Invoked as etcd, etcdctl or etcdutl, "
+                + "it behaves like that tool.",
             sections: [
                 (
                     "FILES",
@@ -115,7 +115,7 @@ enum Documents {
             Command("man", "[PAGE]", "print a manual page, or list them"),
             Command("completion", "bash|zsh|fish", "print completion for a shell"),
             Command(
-                "version", "", "what this is",
+                "version", "", "print the version",
                 options: [Option("output", .text, default: "table", shorthand: "o", "table or json.", choices: ["table", "json"])]),
         ]
         return root

@@ -1,5 +1,5 @@
-// One executable that contains many programs. The sub-command selects one, or the name by which it was called (a link named etcd,
-// etcdctl, etcdutl).
+// The entry point of the multi-call binary. The first argument selects the command, unless the binary is invoked through a link named etcd,
+// etcdctl or etcdutl.
 
 import CLI
 import Compatibility
@@ -32,14 +32,14 @@ import Primitives
         let rest = Array(words.dropFirst())
         switch first {
         case "server":
-            // Any other stray word is refused as etcd refuses it.
+            // Suggest a proxy command for a likely typo. Any other stray argument gets etcd's error.
             let proxies = ["gateway", "grpc-proxy"]
             if let word = rest.first, !word.isEmpty, !proxies.contains(word), !Suggestions.intended(by: word, among: proxies).isEmpty {
                 return refuse(word, below: "covey server", among: proxies)
             }
             return server(rest, calledAs: "covey server")
         case "ctl": return CtlProgram.run(arguments: rest, calledAs: "covey ctl")
-        // The same as `covey ctl du`: they are looked for among the commands for clusters.
+        // Aliases for `covey ctl du` and `covey ctl quota`, because users expect them among the cluster commands.
         case "du", "quota": return CtlProgram.run(arguments: words, calledAs: "covey ctl")
         case "util": return UtilProgram.run(arguments: rest, calledAs: "covey util")
         case "man", "completion":
@@ -81,9 +81,9 @@ import Primitives
             print(
                 "{\"schemaVersion\":1,\"version\":\"\(ProgramVersion.covey)\",\"etcdAPI\":\"\(ProgramVersion.etcd)\","
                     + "\"levels\":[\(levels)],\"platform\":\"linux/\(ProgramVersion.architecture)\"}")
-        case ["--help"], ["-h"]: print("covey version [-o table|json]: what this is")
+        case ["--help"], ["-h"]: print("covey version [-o table|json]: print the version")
         default:
-            ServerProgram.complain("covey version: it only takes -o json: \(words.joined(separator: " "))")
+            ServerProgram.complain("covey version: only -o table and -o json are supported, not: \(words.joined(separator: " "))")
             return 2
         }
         return 0
@@ -92,24 +92,24 @@ import Primitives
     private static let help = """
         covey: an etcd-compatible server, its tools, and the agent that runs clusters of it
 
-          covey server    start a member; flags as etcd's (covey server --help)
-          covey ctl       talk to a server: keys, watches, leases, members, users (covey ctl --help)
-          covey du        which prefixes take the room; quota: how much they may take; who: who changed a key last
+          covey server    run a member, with etcd's flags (covey server --help)
+          covey ctl       command line client: keys, watches, leases, members, users (covey ctl --help)
+          covey du        show space used per key prefix; also: quota (limit a prefix), who (last change of a key)
           covey util      work on snapshot files and data directories, without a server (covey util --help)
-          covey up        a cluster on this machine, from an inventory (covey up --help)
-          covey enroll    give hosts their agents' identities; then: preflight, apply
-          covey status    the members of a cluster and how they are; doctor says what to do, op and audit what was done
-          covey ui        the same as a page in a browser, live, with the last hours; covey top: how busy members are
+          covey up        run a local cluster from an inventory (covey up --help)
+          covey enroll    issue agent certificates to hosts; then: preflight, apply
+          covey status    show member health; also: doctor (diagnose problems), op and audit (operation history)
+          covey ui        live status page in a browser, with recent history; also: top (load per member)
           covey member    add, remove, replace, rebuild; also: restart, upgrade, rollback, finalize, pause, decommission
-          covey certs     certificates; also: ca (authorities), operator (colleagues), artifact (signed programs)
-          covey backup    take, list, prove and read backups; restore goes on from one, recover after most members are lost
-          covey kubeadm   what a Kubernetes control plane needs to use the cluster; also: env
-          covey agent     the daemon of a host, which does what those ask
+          covey certs     manage certificates; also: ca (CAs), operator (operator access), artifact (signed releases)
+          covey backup    create, list, verify and read backups; also: restore (from a backup), recover (from quorum loss)
+          covey kubeadm   configure a Kubernetes control plane to use the cluster; also: env
+          covey agent     run the host agent, which carries out these operations
           covey validate  check an inventory; also: init, plan, render, schema
-          covey man       manual pages; covey completion: for bash, zsh and fish
-          covey version   what this is (-o json)
+          covey man       print manual pages; also: completion (for bash, zsh and fish)
+          covey version   print the version (-o json)
           covey help X    the same as covey X --help
 
-        Called as etcd it is the server, as etcdctl and etcdutl those tools.
+        Invoked as etcd, etcdctl or etcdutl, the binary behaves like that tool.
         """
 }

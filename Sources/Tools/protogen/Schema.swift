@@ -30,7 +30,7 @@ struct ProtoField {
     var typeName = ""
     var oneof: Int?
     var packed: Bool?
-    /// `[ctype = CORD]`: kept as the bytes that came, see AnyText.
+    /// Set by `[ctype = CORD]`: the string keeps its exact bytes, see `AnyText`.
     var isAnyText = false
 }
 

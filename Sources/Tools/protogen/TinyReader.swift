@@ -1,5 +1,5 @@
-// Just enough protobuf to read protoc's request and write the response. It deliberately does not use the product's own codec,
-// because this program generates that one.
+// Just enough protobuf to read protoc's request and write the response. It cannot use the Protobuf module, because protogen generates that
+// module's code.
 
 import Primitives
 

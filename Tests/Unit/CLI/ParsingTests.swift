@@ -63,7 +63,7 @@ private let server: [Option] = [
         #expect(failure?.description == message)
     }
 
-    @Test func `end at the first word that is none`() throws {
+    @Test func `parsing stops at the first argument that is not a flag`() throws {
         var values = OptionValues(server)
         #expect(
             try GoFlags.parse(["--name", "a", "extra", "--pre-vote=false"], into: &values) == [
@@ -83,7 +83,7 @@ private let server: [Option] = [
         return (values, notices)
     }
 
-    @Test func `fills what the flags left open and names what it does not know`() throws {
+    @Test func `sets options that no flag set, and reports unknown variables`() throws {
         let (values, notices) = try apply(
             ["--name=a"], ["ETCD_PRE_VOTE=false", "ETCD_BOGUS=1", "HOME=/", "ETCD_NAME="])
         #expect(!values.bool("pre-vote"))

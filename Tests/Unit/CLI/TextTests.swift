@@ -82,7 +82,7 @@ import Testing
         #expect(failure?.description == message)
     }
 
-    @Test func `of a cluster are grouped by name and written sorted`() throws {
+    @Test func `initial-cluster URLs are grouped by name and printed sorted`() throws {
         let cluster = try InitialCluster.parse("m2=http://b:2,m1=http://a:2,,m1=http://a:1")
         #expect(cluster.description == "m1=http://a:1,m1=http://a:2,m2=http://b:2")
         #expect(cluster.urls(of: "m1")?.count == 2)
@@ -97,7 +97,7 @@ import Testing
         ("1:2:3:4:5:6:7:8:9", false), ("::ffff:1.2.3.4", true), ("", false), ("256.1.1.1", false), (":::", false),
         ("localhost", false),
     ])
-    func `know addresses from names`(text: String, isAddress: Bool) {
+    func `IP addresses are distinguished from host names`(text: String, isAddress: Bool) {
         #expect(HostPort.isIPAddress(text) == isAddress)
     }
 }
@@ -120,7 +120,7 @@ import Testing
                 ]),
         ])
 
-    @Test func `in etcdctl's layout`() throws {
+    @Test func `renders etcdctl's layout`() throws {
         let usage = GroupedUsage(root: Help.tool, version: "3.5.1", apiVersion: "3.5")
         let lock = try #require(Help.tool.find(["lock"]))
         #expect(
@@ -163,7 +163,7 @@ import Testing
                 """))
     }
 
-    @Test func `in the common layout`() throws {
+    @Test func `renders cobra's default layout`() throws {
         let alarm = try #require(Help.tool.find(["alarm"]))
         #expect(
             PlainUsage(root: Help.tool).text(["alarm"], alarm) == """
@@ -186,7 +186,7 @@ import Testing
                 """)
     }
 
-    @Test func `as a manual page escapes dashes and leading dots`() {
+    @Test func `a manual page escapes dashes and leading dots`() {
         let page = ManPage(
             program: "etcdctl", summary: "a tool", description: ".hidden\n\nend", environmentPrefix: "ETCDCTL"
         )
@@ -198,7 +198,7 @@ import Testing
     }
 
     @Test(arguments: Shell.allCases)
-    func `as completion knows commands and flags`(shell: Shell) {
+    func `completion lists commands and flags`(shell: Shell) {
         let script = Completion(root: Help.tool).script(for: shell)
         for word in ["alarm", "disarm", "lock", "ttl", "write-out", "json simple"] { #expect(script.contains(word)) }
     }

@@ -1,4 +1,4 @@
-// The program as people call it: its help, and recorded calls against a real etcd.
+// End-to-end tests of the binary: its help, and recorded invocations replayed against a real etcd.
 
 import Glibc
 import JSON
@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 private enum Built {
-    /// A link named etcdctl to the program of this checkout, in a folder of its own.
+    /// A link named etcdctl to the binary of this checkout, in a temporary directory.
     static let etcdctl: String = {
         let link = temporaryFolder("ctl") + "/etcdctl"
         guard symlink(RealTools.covey, link) == 0 else { fatalError("symlink: errno \(errno)") }
@@ -15,8 +15,8 @@ private enum Built {
     }()
 }
 
-@Suite struct `The program called etcdctl` {
-    @Test func `helps in etcdctl's words`() {
+@Suite struct `The binary invoked as etcdctl` {
+    @Test func `prints etcdctl's help`() {
         for line in Recorded.lines("help-3.5.1.jsonl") {
             let command = line["command"]!.array!.map { $0.string! }
             let expected = line["stdout"]!.string!
@@ -50,7 +50,7 @@ private enum Built {
         #expect(run.output == output)
     }
 
-    @Test func `says why an endpoint cannot be reached`() {
+    @Test func `reports why an endpoint is unreachable`() {
         let words = ["--endpoints=127.0.0.1:1", "--command-timeout=300ms", "get", "a"]
         let compared = Subprocess.run(Built.etcdctl, words)
         #expect(compared.status == 1)
@@ -59,7 +59,7 @@ private enum Built {
         #expect(ours.output.hasSuffix("dial tcp 127.0.0.1:1: connect: connection refused\"\n"))
     }
 
-    @Test func `refuses a variable beside the flag it stands for`() {
+    @Test func `refuses an environment variable together with its flag`() {
         let run = Subprocess.run(
             Built.etcdctl, ["--endpoints=127.0.0.1:1", "get", "a"], environment: ["ETCDCTL_ENDPOINTS": "127.0.0.1:2"])
         #expect(run.status == 1)
@@ -69,7 +69,7 @@ private enum Built {
     @Test(
         .enabled(if: RealTools.required(RealTools.etcd35) && RealTools.required(RealTools.python)),
         arguments: ["single-node-3.5.1.jsonl", "cluster3-3.5.1.jsonl"])
-    func `answers every recorded invocation as etcdctl did`(recordings: String) throws {
+    func `matches etcdctl on every recorded invocation`(recordings: String) throws {
         let run = Subprocess.run(
             try #require(RealTools.python),
             [
@@ -82,7 +82,7 @@ private enum Built {
     @Test(
         .enabled(if: RealTools.required(RealTools.etcd35) && RealTools.required(RealTools.python)),
         arguments: ["single-node-3.5.1.jsonl", "cluster3-3.5.1.jsonl"])
-    func `the real etcdctl says of our servers what it said of real ones`(recordings: String) throws {
+    func `the real etcdctl prints the same against Covey as against etcd`(recordings: String) throws {
         let run = Subprocess.run(
             try #require(RealTools.python),
             [
@@ -92,12 +92,12 @@ private enum Built {
         #expect(run.status == 0, "\(run.output)")
     }
 
-    /// There are no programs of these releases to install: our server is the other side, which the recordings judge as well. Those of
-    /// clusters are replayed by hand.
+    /// No binaries of these releases can be installed, so the recordings are replayed against Covey's server, which they test too. The
+    /// multi-member recordings are replayed by hand.
     @Test(
         .enabled(if: RealTools.required(RealTools.python)),
         arguments: ["single-node-3.6.14.jsonl", "single-node-3.7.1.jsonl"])
-    func `answers as the tools of later releases at their level`(recordings: String) throws {
+    func `matches later etcdctl releases with --api-level`(recordings: String) throws {
         let level = recordings.split(separator: "-").last!.prefix(3)
         let run = Subprocess.run(
             try #require(RealTools.python),
@@ -108,7 +108,7 @@ private enum Built {
         #expect(run.status == 0, "\(run.output)")
     }
 
-    @Test func `looks like the tool that came with the member, unless it is told otherwise`() async {
+    @Test func `emulates the member's release unless --api-level is set`() async {
         let folder = temporaryFolder("level")
         #expect(symlink(RealTools.covey, folder + "/etcd") == 0)
         let server = await EtcdProcess(folder + "/etcd", ["--api-level", "3.7"]).start()
@@ -127,7 +127,7 @@ private enum Built {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `leaves nothing when a snapshot finds no room, and gets many keys in pages`() async throws {
+    func `leaves no partial snapshot on a full disk, and paginates a large get`() async throws {
         let server = await EtcdProcess("\(try #require(RealTools.etcd35))/etcd").start()
         let value = String(repeating: "v", count: 700)
         // 1,500 keys: more than one page.
@@ -142,7 +142,7 @@ private enum Built {
         #expect(got.output.split(separator: "\n").count == 1_500)
 
         let target = temporaryFolder("room") + "/s.db"
-        // A file may become 64 KiB large, and the signal that says so is off: the write fails, as on a full disk.
+        // Limit files to 64 KiB and ignore SIGXFSZ, so that the write fails as on a full disk.
         let save = "trap '' XFSZ; ulimit -f 64; \(RealTools.covey) ctl --endpoints \(server.endpoint) snapshot save \(target)"
         let saved = Subprocess.run("/bin/bash", ["-c", save])
         #expect(saved.status == 5)

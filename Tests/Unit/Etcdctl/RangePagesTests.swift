@@ -1,4 +1,4 @@
-// `get` reads a large range in pages: the same pairs as in one piece, all at one revision, with requests that grow.
+// `get` paginates a large range. The pages grow, share one revision, and together equal the unpaginated result.
 
 import Control
 import Primitives
@@ -6,7 +6,7 @@ import Protobuf
 import Testing
 
 @Suite struct RangePagesTests {
-    /// What a member answers from these pairs.
+    /// The response that a member with these pairs would send.
     private func answer(_ request: RangeRequest, from pairs: [KeyValue]) -> RangeResponse {
         let all = pairs.filter { !$0.key.lexicographicallyPrecedes(request.key) }
         let cut = request.limit > 0 ? Array(all.prefix(Int(request.limit))) : all
@@ -14,7 +14,7 @@ import Testing
     }
 
     @Test(arguments: [0, 1, 499, 500, 501, 3_000, 9_999, 10_000, 20_000] as [Int64])
-    func `pages give the pairs of one piece`(limit: Int64) throws {
+    func `the pages together equal the unpaginated result`(limit: Int64) throws {
         let pairs = (0..<10_000).map { KeyValue(key: Array("k/\(100_000 + $0)".utf8), value: Bytes(repeating: 1, count: 1 + $0 % 4_000)) }
         var request = RangeRequest(key: Array("k/".utf8), rangeEnd: Array("k0".utf8))
         request.limit = limit
@@ -34,7 +34,7 @@ import Testing
         #expect(asked <= 10)
     }
 
-    @Test func `the revision that was asked for stays`() throws {
+    @Test func `an explicit revision is kept`() throws {
         var request = RangeRequest(key: [1], rangeEnd: [2])
         request.revision = 5
         var pages = try #require(RangePages(request))
@@ -43,7 +43,7 @@ import Testing
         #expect(pages.next?.key == [1, 1, 0])
     }
 
-    @Test func `what a member decides over the whole range comes in one piece`() {
+    @Test func `requests that apply to the whole range are not paginated`() {
         let range = RangeRequest(key: [1], rangeEnd: [2])
         #expect(RangePages(RangeRequest(key: [1])) == nil)
         for change: (inout RangeRequest) -> Void in [

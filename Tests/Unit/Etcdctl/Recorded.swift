@@ -1,4 +1,4 @@
-// Reads the recorded calls beside the tests.
+// Reads the recorded invocations in the Data directory.
 
 import Compatibility
 import Glibc

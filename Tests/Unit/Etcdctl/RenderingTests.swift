@@ -1,4 +1,4 @@
-// Prints recorded answers, decoded from protobuf, in all other formats. The result must equal etcdctl's output byte for byte.
+// Renders recorded responses, decoded from protobuf, in all other formats. The result must equal etcdctl's output byte for byte.
 
 import Compatibility
 import Control
@@ -18,8 +18,8 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
     #expect(text(try reply.rendered(style)) == text(Recorded.at(sequence).output), sourceLocation: location)
 }
 
-@Suite struct `Recorded answers` {
-    @Test func `to get look the same in every format`() throws {
+@Suite struct `Recorded responses` {
+    @Test func `get matches etcdctl in every format`() throws {
         let reply = Reply.get(try decoded(68))
         try expect(reply, OutputStyle(.simple), is: 64)
         try expect(reply, OutputStyle(.json), is: 65)
@@ -35,8 +35,8 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
     }
 
     @Test(arguments: [(23, [19, 20, 21, 22, 24]), (380, [376, 377, 378, 379, 0])])
-    func `to member list look the same in every format`(source: Int, expected: [Int]) throws {
-        // The second recording holds an id that was made anew for each invocation of the set: it is the same in all.
+    func `member list matches etcdctl in every format`(source: Int, expected: [Int]) throws {
+        // The second recording contains an ID that is generated for each set of invocations, and is the same within the set.
         let reply = Reply.memberList(try decoded(source))
         try expect(reply, OutputStyle(.simple), is: expected[0])
         try expect(reply, OutputStyle(.json), is: expected[1])
@@ -46,12 +46,12 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         if expected[4] != 0 { try expect(reply, OutputStyle(.json, hex: true), is: expected[4]) }
     }
 
-    @Test func `a move of leadership names ids as they are, short ones too`() throws {
+    @Test func `move-leader prints IDs without padding`() throws {
         let moved = try Reply.moveLeader(leader: 0xa5_805f_060f_2406, target: 0x443c_0f1a_7002_6b58, .init()).rendered(OutputStyle(.simple))
         #expect(String(decoding: moved, as: UTF8.self) == "Leadership transferred from a5805f060f2406 to 443c0f1a70026b58\n")
     }
 
-    @Test func `about roles look the same in every format`() throws {
+    @Test func `role commands match etcdctl in every format`() throws {
         let list = Reply.roleList(try decoded(275))
         try expect(list, OutputStyle(.simple), is: 271)
         try expect(list, OutputStyle(.json), is: 272)
@@ -66,7 +66,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         try expect(open, OutputStyle(.simple), is: 296)
     }
 
-    @Test func `about users look the same in every format`() throws {
+    @Test func `user commands match etcdctl in every format`() throws {
         let list = Reply.userList(try decoded(313))
         try expect(list, OutputStyle(.simple), is: 309)
         try expect(list, OutputStyle(.json), is: 310)
@@ -83,7 +83,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         }
     }
 
-    @Test func `to transactions wrap what their operations say`() throws {
+    @Test func `txn output contains the output of its operations`() throws {
         let transaction: TxnResponse = try decoded(139)
         #expect(text(try Reply.transaction(transaction).rendered(OutputStyle(.simple))) == text(Recorded.at(134).output))
         // The recorded JSON is of another run of the same transaction, at another revision.
@@ -97,7 +97,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         #expect(fields.split(separator: "\n").count == text(Recorded.at(138).output).split(separator: "\n").count)
     }
 
-    @Test func `of watches have a shape of their own in JSON`() throws {
+    @Test func `watch responses have their own JSON layout`() throws {
         let watch: WatchResponse = try decoded(157)
         #expect(
             text(try Reply.watch(watch).rendered(OutputStyle(.json)))
@@ -108,7 +108,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         try expect(.watch(watch), OutputStyle(.protobuf), is: 157)
     }
 
-    @Test func `of leases put the header's fields beside their own`() throws {
+    @Test func `lease responses inline the header's fields`() throws {
         let header = ResponseHeader(
             clusterId: 2_268_215_026_286_477_082, memberId: 1_118_005_685_299_941_695, revision: 82, raftTerm: 2)
         let granted = LeaseGrantResponse(
@@ -127,7 +127,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         try expect(.leaseTimeToLive(gone, withKeys: false), OutputStyle(.simple), is: 212)
     }
 
-    @Test func `about endpoints look the same in every format`() throws {
+    @Test func `endpoint commands match etcdctl in every format`() throws {
         let json = try JSONValue(parsing: Recorded.at(10).output.rawSpan)
         let status = StatusResponse(
             header: ResponseHeader(
@@ -153,7 +153,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
     }
 }
 
-@Suite struct `Answers of later releases` {
+@Suite struct `Output of later releases` {
     private static let header = ResponseHeader(
         clusterId: 2_268_215_026_286_477_082, memberId: 1_118_005_685_299_941_695, revision: 103, raftTerm: 2)
 
@@ -163,7 +163,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
     }
 
     @Test(arguments: [Level.v3_6, .v3_7])
-    func `about endpoints tell of storage, quota and downgrades`(level: Level) throws {
+    func `endpoint status includes storage, quota and downgrade fields`(level: Level) throws {
         var status = StatusResponse(
             header: Self.header, version: "\(level.release)", dbSize: 36864, leader: Self.header.memberId, raftIndex: 266, raftTerm: 2,
             raftAppliedIndex: 266, dbSizeInUse: 36864, storageVersion: "\(level.version)", dbSizeQuota: 2_147_483_648,
@@ -181,7 +181,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
     }
 
     @Test(arguments: [Level.v3_6, .v3_7])
-    func `about members are hexadecimal in more places`(level: Level) throws {
+    func `member output uses hexadecimal IDs in more places`(level: Level) throws {
         let member = Member(
             id: Self.header.memberId, name: "rec", peerURLs: ["http://127.0.0.1:23800"], clientURLs: ["http://127.0.0.1:23790"])
         let header = ResponseHeader(clusterId: Self.header.clusterId, memberId: Self.header.memberId, raftTerm: 2)
@@ -191,7 +191,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
         try expect(list, .fields, level, is: 22)
     }
 
-    @Test func `of 3.7 are drawn with lines, and cells stay whole`() {
+    @Test func `tables of 3.7 use box drawing and do not wrap cells`() {
         #expect(
             BoxTable(["Endpoint", "Error"], [["a:1", "Active Alarm(s): NOSPACE NOSPACE NOSPACE "]]).text == """
                 ┌──────────┬──────────────────────────────────────────┐
@@ -203,30 +203,30 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
                 """)
     }
 
-    @Test func `a store of no size has nothing free`() throws {
+    @Test func `an empty store has no free space`() throws {
         let status = EndpointStatus(endpoint: "a", status: StatusResponse(version: "3.6.0"))
         let shown = text(try Reply.endpointStatus([status]).rendered(OutputStyle(.simple, level: .v3_6)))
         #expect(shown == "a, 0, 3.6.0, , 0 B, 0 B, 0%, 0 B, true, false, 0, 0, 0, , , false\n")
     }
 }
 
-@Suite struct `Answers nobody has recorded` {
-    @Test func `of leases with negative ids have a sign`() throws {
+@Suite struct `Output without a recording` {
+    @Test func `negative lease IDs have a sign`() throws {
         let reply = Reply.leaseRevoke(id: -1, LeaseRevokeResponse())
         #expect(text(try reply.rendered(OutputStyle(.simple))) == "lease -000000000000001 revoked\n")
     }
 
-    @Test func `escape in JSON what browsers would take for markup`() throws {
+    @Test func `JSON escapes HTML characters`() throws {
         let member = Member(id: 1, name: "<a&b>")
         let json = text(try Reply.memberList(MemberListResponse(members: [member])).rendered(OutputStyle(.json)))
         #expect(json == #"{"members":[{"ID":1,"name":"\u003ca\u0026b\u003e"}]}"# + "\n")
     }
 
-    @Test func `with no endpoints are null in JSON`() throws {
+    @Test func `an empty endpoint list is null in JSON`() throws {
         #expect(text(try Reply.endpointStatus([]).rendered(OutputStyle(.json))) == "null\n")
     }
 
-    @Test func `break long cells at blanks, evenly`() {
+    @Test func `tables wrap long cells evenly at spaces`() {
         let alarms = "Active Alarm(s): NOSPACE NOSPACE NOSPACE "
         #expect(
             AsciiTable(["Endpoint", "Error"], [["a:1", alarms]]).text == """
@@ -240,7 +240,7 @@ private func expect(_ reply: Reply, _ style: OutputStyle, is sequence: Int, _ lo
                 """)
     }
 
-    @Test func `keep words that are longer than a cell`() {
+    @Test func `tables do not split words that are longer than a cell`() {
         let word = String(repeating: "x", count: 40)
         let table = AsciiTable(["A"], [["a \(word) b"]]).text
         #expect(table.contains("| a \(word) |") == false)

@@ -93,7 +93,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         return try WatchArguments(parsed, .init(key: key, rangeEnd: end))
     }
 
-    @Test func `tell keys from the command behind the dashes`() throws {
+    @Test func `separate the keys from the command after the dashes`() throws {
         let plain = try parse(["foo", "fop", "--rev", "7", "--", "sh", "-c", "x"])
         #expect(plain.range == KeyRange(key: bytes("foo"), end: bytes("fop")))
         #expect(plain.command == ["sh", "-c", "x"])
@@ -124,7 +124,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
             ("watch a --bad", "unknown flag: --bad"),
             ("watch a --rev=x", #"invalid argument "x" for "--rev" flag: strconv.ParseInt: parsing "x": invalid syntax"#),
         ])
-    func `end the program with flags that are none`(line: String, message: String) {
+    func `end the process if they have invalid flags`(line: String, message: String) {
         guard case .wrong(let failure) = read(line) else { return record("\(line) is \(read(line))") }
         #expect(failure == CtlFailure(.badArguments, message))
     }
@@ -133,12 +133,12 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         ("put a b", "Invalid command put a b (only support watch)"), ("", "Invalid command:  (watch and progress supported)"),
         ("watch", "Invalid command watch (command type or key is not provided)"),
     ])
-    func `are passed over when they are something else`(line: String, message: String) {
+    func `are skipped if they are not watch commands`(line: String, message: String) {
         guard case .refused(let text) = read(line) else { return record("\(line) is \(read(line))") }
         #expect(text == message)
     }
 
-    @Test func `are watches and questions`() {
+    @Test func `are parsed as watch or progress requests`() {
         guard case .progress = read("progress") else { return record("no question") }
         guard case .watch(let arguments) = read("watch a --rev 3") else { return record("no watch") }
         #expect(arguments.range == KeyRange(key: bytes("a"), end: []) && arguments.revision == 3)
@@ -160,7 +160,7 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
         arguments: [
             Bytes("plain".utf8), Bytes("h\u{e9}llo".utf8), [0xff, 0x41, 0xfe], [0xc3], [0xe2, 0x80, 0x41], [0x80, 0xf0, 0x9f, 0x98, 0x80],
         ] as [Bytes])
-    func `survive being words, whatever bytes they are`(key: Bytes) {
+    func `round-trip through argument text with any bytes`(key: Bytes) {
         #expect(ArgumentText.bytes(of: ArgumentText.text(of: key)) == key)
     }
 }

@@ -27,7 +27,7 @@ import Testing
         ]
     }
 
-    @Test func `every level adds up, the largest first, the whole last`() {
+    @Test func `every level is summed, largest first and total last`() {
         #expect(
             lines(pairs) == [
                 "/a/ 150 4 2 2", "/a/y/ 100 1 0 1", "/b/ 80 2 10 0", "/b/x/ 50 1 0 0", "/a/x/ 40 2 2 1", " 240 7 12 2",
@@ -41,7 +41,7 @@ import Testing
         #expect(lines(below, prefix: prefix, depth: 1) == ["/a/y/ 100 1 0 1", "/a/x/ 40 2 2 1", "\(prefix) 150 4 2 2"])
     }
 
-    @Test func `of very many prefixes the largest are kept`() {
+    @Test func `only the largest of many prefixes are kept`() {
         var tally = SpaceTally(prefix: [], separator: UInt8(ascii: "/"), depth: 1, compacted: 0, linesMax: 2)
         for number in 10_000..<20_000 { tally.take(pair("\(number)/k", number == 12_345 ? 500 : number == 17_000 ? 400 : 10)) }
         let all = tally.end()

@@ -7,7 +7,7 @@ import Testing
         #expect(CRC32C.of(Array("123456789".utf8)) == 0xE306_9283)
     }
 
-    @Test func `crc32c continues over any cut`() {
+    @Test func `crc32c is the same wherever the input is split`() {
         let bytes = (0..<300).map { UInt8(truncatingIfNeeded: $0 &* 7) }
         let whole = CRC32C.of(bytes)
         for cut in 0...bytes.count {
@@ -28,7 +28,7 @@ import Testing
         #expect(Base64.decode(bare, lenient: true) == Array(plain.utf8))
     }
 
-    @Test func `base64 of every byte comes back, and a wrong character is seen wherever it is`() {
+    @Test func `base64 round-trips every byte and rejects an invalid character anywhere`() {
         let plain = (0..<257).map { UInt8(truncatingIfNeeded: $0) }
         let text = Array(Base64.encode(plain).utf8)
         #expect(Base64.decode(text) == plain)
@@ -54,7 +54,7 @@ import Testing
         #expect(Hexadecimal.decode("zz") == nil)
     }
 
-    @Test(arguments: [16_384, 200_000, 5 << 20]) func `what waits in a long queue is moved once at most`(piece: Int) {
+    @Test(arguments: [16_384, 200_000, 5 << 20]) func `a send buffer moves each byte at most once`(piece: Int) {
         let total = 64 << 20
         var queue = [UInt8](repeating: 1, count: total)
         var (gone, sent, moved) = (0, 0, 0)
@@ -70,7 +70,7 @@ import Testing
         #expect(queue.count <= 2 << 20 + piece)
     }
 
-    @Test func `a seed replays`() {
+    @Test func `the same seed gives the same numbers`() {
         var a = SeededRandom(seed: 7)
         var b = SeededRandom(seed: 7)
         #expect((0..<10).map { _ in a.next() } == (0..<10).map { _ in b.next() })

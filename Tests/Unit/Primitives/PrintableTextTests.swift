@@ -9,7 +9,7 @@ import Testing
         ("\u{9b}2J \u{7f}", "\\u009b2J \\u007f", "\\u009b2J \\u007f"),
         ("safe\u{202e}txt.exe\u{2028}", "safe\\u202etxt.exe\\u2028", "safe\\u202etxt.exe\\u2028"),
     ])
-    func `no terminal obeys what others have written, and a line stays one`(_ text: String, _ whole: String, _ line: String) {
+    func `control characters are escaped, and a line stays one line`(_ text: String, _ whole: String, _ line: String) {
         #expect(PrintableText.of(text) == whole)
         #expect(PrintableText.line(text) == line)
     }

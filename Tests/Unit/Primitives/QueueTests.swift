@@ -5,7 +5,7 @@ import Testing
 @Suite struct QueueTests {
     private final class Large {}
 
-    @Test func `a queue that is never empty gives up what left it`() {
+    @Test func `a queue that is never empty releases removed elements`() {
         var queue = Deque<Large>()
         weak var first: Large?
         weak var second: Large?
@@ -21,7 +21,7 @@ import Testing
         #expect(second != nil && queue[0] === second && queue.count == 1)
     }
 
-    @Test func `places are counted from the front, wherever the ring begins`() {
+    @Test func `indexes count from the front, wherever the ring begins`() {
         var queue = Deque<Int>()
         for i in 0..<100 {
             queue.append(i)
@@ -31,7 +31,7 @@ import Testing
     }
 
     @Test(arguments: 0..<3 as Range<UInt64>)
-    func `a paged list has what an array has, and so has a copy of it`(seed: UInt64) {
+    func `a paged list and its copies behave like arrays`(seed: UInt64) {
         var random = SeededRandom(seed: seed)
         var (list, model) = (PagedList<Int>(), ArraySlice<Int>())
         for _ in 0..<60 {
@@ -57,7 +57,7 @@ import Testing
         }
     }
 
-    @Test func `whoever works long is asked now and then whether something cannot wait`() {
+    @Test func `long work reaches the yield point at regular intervals`() {
         let breather = Breather()
         var asked = 0
         breather.pause = { asked += 1 }

@@ -14,7 +14,7 @@ import Testing
     @Test(arguments: [
         ("100%", "100%"), ("%4", "%4"), ("%zz", "%zz"), ("%c3%a9", "é"), ("%ff", "\u{fffd}"), ("%2525", "%25"),
     ])
-    func `a broken escape stands for itself`(header: String, text: String) {
+    func `an invalid escape is kept literally`(header: String, text: String) {
         #expect(GRPCMessageText.decode(Array(header.utf8)) == text)
     }
 
@@ -26,7 +26,7 @@ import Testing
         #expect(GRPCTimeout.parse(Array(header.utf8)) == nanoseconds)
     }
 
-    @Test(arguments: ["", "S", "1", "1s", "-1S", "1.5S", "123456789S", "1SS", " 1S", "１S"]) func `no timeouts`(
+    @Test(arguments: ["", "S", "1", "1s", "-1S", "1.5S", "123456789S", "1SS", " 1S", "１S"]) func `invalid timeouts are rejected`(
         header: String
     ) {
         #expect(GRPCTimeout.parse(Array(header.utf8)) == nil)
@@ -50,7 +50,7 @@ import Testing
         return stream
     }
 
-    @Test func `messages are whole however the stream is cut`() throws {
+    @Test func `messages are reassembled wherever the stream is split`() throws {
         let messages: [[UInt8]] = [[], [1], Array(repeating: 7, count: 300), [], [2, 3]]
         let stream = framed(messages)
         for step in 1...stream.count {
@@ -92,13 +92,13 @@ import Testing
         }
     }
 
-    @Test func `a stream that ends inside a message shows`() throws {
+    @Test func `a stream that ends inside a message is detected`() throws {
         var deframer = GRPCDeframer(messageBytesMax: 10)
         try deframer.feed([0, 0, 0, 0, 2, 9].rawSpan) { _, _ in Issue.record("not whole") }
         #expect(!deframer.isBetweenMessages)
     }
 
-    @Test func `a refusal of the receiver passes through`() {
+    @Test func `an error from the receiver is propagated`() {
         var deframer = GRPCDeframer(messageBytesMax: 10)
         #expect(throws: EtcdError.emptyKey) {
             try deframer.feed([0, 0, 0, 0, 0].rawSpan) { _, _ throws(GRPCStatus) in throw EtcdError.emptyKey }
@@ -126,7 +126,7 @@ import Testing
     }
 
     @Test func `every error text is one code`() {
-        // Texts that appear twice on purpose: election and lock answer UNKNOWN with the texts of others.
+        // These texts appear twice on purpose: the election and lock services return UNKNOWN with other services' texts.
         let election = [EtcdError.lockLeaseNotFound, EtcdError.lockEmptyKey]
         var seen: [String: GRPCCode] = [:]
         for status in EtcdError.all where !election.contains(status) {
@@ -135,8 +135,7 @@ import Testing
         }
     }
 
-    /// Recorded statuses of 3.5.1 that this server answers in another way (we follow later releases there), or
-    /// that were made by the recording client.
+    /// Recorded statuses of 3.5.1 for which Covey follows later releases instead, or that the recording client produced itself.
     private static let notOurs: Set<String> = [
         "2 auth: permission denied", "2 auth: user name is empty", "2 context deadline exceeded", "4 Deadline Exceeded",
         "14 etcdserver: rpc not supported for learner",

@@ -82,7 +82,7 @@ import Testing
     @Test(arguments: [
         (#"{"key":"YQ"}"#, RangeRequest(key: [0x61])), (#"{"key":"-_8="}"#, RangeRequest(key: [0xfb, 0xff])),
         (#"{"key":"YQ==","sort_order":"NOPE"}"#, RangeRequest(key: [0x61])),
-    ]) func `the later rules take more`(text: String, wanted: RangeRequest) throws {
+    ]) func `the rules of 3.6 accept more spellings`(text: String, wanted: RangeRequest) throws {
         let bytes = try JSONValue(parsing: text).encoded(as: RangeRequest.descriptor, .later)
         #expect(try RangeRequest(decoding: bytes) == wanted)
     }
@@ -94,7 +94,7 @@ import Testing
     }
 
     @Test(arguments: [#"{"request_put":{},"request_range":{}}"#, #"{"request_put":{},"request_put":{}}"#])
-    func `the later rules take nothing twice`(text: String) throws {
+    func `the rules of 3.6 reject duplicate fields`(text: String) throws {
         let value = try JSONValue(parsing: text)
         #expect(throws: JSONError.self) { try value.encoded(as: RequestOp.descriptor, .later) }
         _ = try value.encoded(as: RequestOp.descriptor)
@@ -102,7 +102,7 @@ import Testing
         _ = try one.encoded(as: RequestOp.descriptor, .later)
     }
 
-    @Test func `a mismatch says where`() throws {
+    @Test func `a mismatch error names the field`() throws {
         let value = try JSONValue(parsing: #"{"success":[{},{"request_put":{"lease":"x"}}]}"#)
         let error = #expect(throws: JSONError.self) { try value.encoded(as: TxnRequest.descriptor) }
         #expect(
@@ -134,7 +134,7 @@ import Testing
         )
     }
 
-    @Test func `messages in pieces show merged`() throws {
+    @Test func `repeated occurrences of a message field are merged`() throws {
         let first = PutResponse(header: ResponseHeader(clusterId: 1)).encoded()
         let second = PutResponse(header: ResponseHeader(revision: 2)).encoded()
         var writer = JSONWriter()
@@ -142,7 +142,7 @@ import Testing
         #expect(String(decoding: writer.bytes, as: UTF8.self) == #"{"header":{"cluster_id":"1","revision":"2"}}"#)
     }
 
-    @Test func `a body in pieces is cut into values`() throws {
+    @Test func `a chunked body is split into values`() throws {
         let body = Array(" {\"a\":\"}\\\"{\"}[1,[2]]\n\"x\" 12 true{}7".utf8)
         for step in 1...body.count {
             var splitter = JSONSplitter()

@@ -49,11 +49,11 @@ import Testing
         #expect(throws: bad.error) { _ = try PutRequestView(decoding: bytes.rawSpan) }
     }
 
-    /// As real members keep and show them. The last line: three of the four bytes a character would have.
+    /// Invalid UTF-8, as real members store and display it. The last case has three bytes of a four-byte character.
     @Test(arguments: [
         ("c328", "\u{FFFD}("), ("eda080", "\u{FFFD}\u{FFFD}\u{FFFD}"), ("c080", "\u{FFFD}\u{FFFD}"), ("63c3a9", "c\u{e9}"),
         ("f0908d61", "\u{FFFD}\u{FFFD}\u{FFFD}a"),
-    ]) func `text is any bytes, and each wrong one shows`(hex: String, shown: String) throws {
+    ]) func `strings accept any bytes, and each invalid byte is displayed as U+FFFD`(hex: String, shown: String) throws {
         let text = try #require(Hexadecimal.decode(hex))
         let message = [0x0a, UInt8(text.count)] + text
         let name = try AuthUserGetRequest(decoding: message).name
@@ -151,7 +151,7 @@ import Testing
         }
     }
 
-    @Test func `hand-written pieces equal the generated message`() {
+    @Test func `hand-written encoding equals the generated message`() {
         let kv = KeyValue(key: [1, 2], createRevision: 3, modRevision: 4, version: 5, value: [6], lease: -7)
         let response = RangeResponse(
             header: ResponseHeader(clusterId: .max, revision: 9), kvs: [kv, kv], more: true, count: 2)

@@ -1,4 +1,4 @@
-// A message that is converted in pieces gives the text that it gives as a whole, wherever it is cut.
+// Converting a message in chunks gives the same text as converting it whole, wherever it is split.
 
 import JSON
 import Primitives
@@ -26,7 +26,7 @@ import Testing
         }
     }
 
-    @Test func `ranges, and nothing at all`() throws {
+    @Test func `ranges and the empty message`() throws {
         try check(Self.range)
         try check(RangeResponse())
     }

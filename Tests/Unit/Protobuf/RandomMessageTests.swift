@@ -62,7 +62,7 @@ import Testing
         return damageProblem(M.self, bytes, &random)
     }
 
-    /// Damaged bytes are refused, or are another message that survives a round.
+    /// Damaged bytes are either rejected, or decode to another message that survives a round trip.
     private func damageProblem<M: WireMessage>(_: M.Type, _ bytes: Bytes, _ random: inout SeededRandom) -> String? {
         guard !bytes.isEmpty else { return nil }
         var damaged = bytes
@@ -72,7 +72,7 @@ import Testing
         default:
             damaged.insert(.random(in: 0...255, using: &random), at: Int.random(in: 0..<bytes.count, using: &random))
         }
-        guard let message = try? M(decoding: damaged) else { return nil }  // Refused is one of the two good ends.
+        guard let message = try? M(decoding: damaged) else { return nil }  // Rejection is a valid outcome.
         guard let again = try? M(decoding: message.encoded()), again == message else {
             return "damaged to \(Hexadecimal.encode(damaged)) it does not survive a round"
         }
@@ -91,7 +91,7 @@ import Testing
     }
 }
 
-/// What a view shows that its message does not, or nil.
+/// The difference between a view and its message; nil if they agree.
 func viewProblem(_ message: some WireMessage, _ bytes: Bytes) -> String? {
     do {
         switch message {

@@ -81,7 +81,7 @@ import Testing
         }
     }
 
-    /// Lifts what stands under `Response` into its parent, which is how the gateway's style has it.
+    /// Moves the fields under `Response` into the parent object, as in the gateway's style.
     private func withoutOneofNames(_ value: JSONValue) -> JSONValue {
         switch value {
         case .array(let values): return .array(values.map(withoutOneofNames))

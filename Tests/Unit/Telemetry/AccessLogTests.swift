@@ -1,4 +1,4 @@
-// The access log on disk: lines nobody can forge, found again from the end, and a disk that holds nobody up.
+// The access log on disk: lines cannot be forged, can be searched backwards, and a slow disk blocks no request.
 
 import Glibc
 import JSON
@@ -13,7 +13,7 @@ import Testing
         return try #require(unsafe mkdtemp(&template).map { unsafe String(cString: $0) })
     }
 
-    /// One call on a page.
+    /// A batch with one request.
     private func page(
         _ verb: AccessKeys.Verb, _ key: String, _ revision: Int64, end: String = "", certificate: String? = nil, user: String = "",
         failure: String = "", count: Int = 1
@@ -38,7 +38,7 @@ import Testing
         return text
     }
 
-    @Test func `what strangers choose forges no line and moves no terminal`() throws {
+    @Test func `client-controlled text cannot forge a line or control a terminal`() throws {
         let forged = page(
             .put, "/a\"}],\n\u{1b}[2J\\x41\u{7f}ä", 7, certificate: "root\",\"outcome\":\"ok", user: "eve\r\n{}", failure: "no\tway")
         let text = lines(forged)
@@ -56,8 +56,8 @@ import Testing
         #expect(times == ["00.123", "00.124"])
     }
 
-    /// Eight bytes are looked at together: each value at each place.
-    @Test func `every byte comes back as it was`() throws {
+    /// The escaper checks eight bytes at a time, so test every value at every position.
+    @Test func `key escaping round-trips every byte`() throws {
         for byte in UInt8.min...UInt8.max {
             for place in 0..<17 {
                 var key = Bytes(repeating: 0x61, count: 17)
@@ -82,7 +82,7 @@ import Testing
         }
         func found(_ revision: Int64, _ key: String) throws -> Int64? {
             var search = AccessSearch(revision: revision, key: Bytes(key.utf8))
-            // So that lines lie across the borders.
+            // Use small blocks, so that lines span block boundaries.
             search.blockBytes = 1_000
             return try search.run(in: path).line?["revision"]?.int64
         }
@@ -98,18 +98,18 @@ import Testing
         #expect(throws: (any Error).self) { try AccessSearch(revision: 1, key: []).run(in: folder + "/none") }
     }
 
-    @Test func `records that a full disk does not take are counted`() throws {
+    @Test func `records lost on a full disk are counted`() throws {
         let writer = try AccessWriter(to: "/dev/full", LogRotation())
         writer.write(page(.put, "a", 1, count: 2))
         writer.finish()
         #expect(writer.lostCount == 2)
     }
 
-    @Test func `nobody waits for a disk that stands still, and what was lost is told`() throws {
+    @Test func `a stalled disk blocks no request, and lost records are reported`() throws {
         let path = try folder() + "/access.log"
         try #require(unsafe mkfifo(path, 0o600) == 0)
         let reader = unsafe open(path, O_RDONLY | O_NONBLOCK)
-        // It stays open: whoever writes to a pipe without a reader ends.
+        // Keep the read end open, because writing to a pipe without a reader raises SIGPIPE.
         _ = fcntl(reader, F_SETFL, 0)
         let writer = try AccessWriter(to: path, LogRotation())
         // More lines than a pipe holds.
@@ -121,7 +121,7 @@ import Testing
             try #require(written < 1_000)
         }
         #expect(written > 100)
-        // Now it moves again.
+        // Unblock the pipe.
         var (text, buffer) = (Bytes(), Bytes(repeating: 0, count: 1 << 16))
         while !String(decoding: text, as: UTF8.self).contains("\"lost\":60}") {
             let count = unsafe read(reader, &buffer, buffer.count)

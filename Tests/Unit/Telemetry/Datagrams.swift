@@ -1,4 +1,4 @@
-// Collects datagrams on a socket that takes the place of systemd's, in a folder of its own.
+// Collects datagrams on a temporary socket that stands in for systemd's.
 
 import Glibc
 
@@ -24,7 +24,7 @@ final class Datagrams {
 
     deinit { close(descriptor) }
 
-    /// What has arrived, oldest first; empty when nothing has, or when it comes.
+    /// The datagrams received so far, oldest first.
     func next(waits: Bool = false) -> [UInt8] {
         var buffer = [UInt8](repeating: 0, count: 1 << 20)
         let count = recv(descriptor, &buffer, buffer.count, waits ? 0 : Int32(MSG_DONTWAIT))

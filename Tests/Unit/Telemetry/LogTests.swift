@@ -81,7 +81,7 @@ private let sample = LogRecord(
         }
     }
 
-    @Test func `a flood of one line is thinned, others pass`() {
+    @Test func `a flood of one message is sampled, other messages pass`() {
         var sampler = LogSampler()
         var record = sample
         var kept = 0
@@ -95,7 +95,7 @@ private let sample = LogRecord(
         #expect(!droppedAnother && !droppedNextSecond)
     }
 
-    @Test func `a limiter counts what it holds back`() {
+    @Test func `a limiter counts suppressed lines`() {
         var limiter = LogLimiter(interval: 10)
         #expect([5, 6, 14, 15].map { limiter.allows(now: $0) } == [0, nil, nil, 2])
     }
@@ -110,7 +110,7 @@ private let sample = LogRecord(
         ),
         (["default"], true, "--log-outputs requires a single file path when --log-rotate-config-json is defined"),
     ])
-    func `that contradict are refused in etcd's words`(outputs: [String], rotates: Bool, message: String) {
+    func `conflicting outputs are refused with etcd's messages`(outputs: [String], rotates: Bool, message: String) {
         var settings = LogSettings()
         settings.outputs = outputs
         settings.rotation = rotates ? LogRotation() : nil
@@ -133,7 +133,7 @@ private let sample = LogRecord(
         #expect(!TemporaryFolder.read(path).contains("second"))
     }
 
-    @Test func `that cannot be opened say which`() {
+    @Test func `an open error names the output`() {
         var settings = LogSettings()
         settings.outputs = ["/nonexistent/folder/a.log"]
         #expect(throws: (any Error).self) { try settings.open() }
@@ -173,12 +173,12 @@ private let sample = LogRecord(
         }
     }
 
-    @Test func `that nobody reads hold up nobody, and tell what they left out`() throws {
+    @Test func `an unread output does not block, and reports dropped lines`() throws {
         var ends: [Int32] = [0, 0]
         try #require(pipe(&ends) == 0)
         let log = Logger(level: .info, outputs: [DescriptorSink(ends[1], .json)], sampling: false)
         let count = 20_000
-        // More than pipe and outlet hold together: who waits for the reader stays here for ever.
+        // More than the pipe and the queue hold together, so a blocking writer would hang here.
         for i in 0..<count { log.info("line", ["i": .integer(i)]) }
         var text: [UInt8] = []
         var buffer = [UInt8](repeating: 0, count: 1 << 16)
@@ -202,7 +202,7 @@ private let sample = LogRecord(
         #expect(leftOut > 0 && last > 1_000)
     }
 
-    @Test func `that are slow get a very long line whole, and are told what had no room behind it`() throws {
+    @Test func `a slow reader gets a very long line whole, then the count of dropped lines`() throws {
         var ends: [Int32] = [0, 0]
         try #require(pipe(&ends) == 0)
         let sink = DescriptorSink(ends[1], .json)
@@ -255,7 +255,7 @@ private let sample = LogRecord(
                     + "COVEY_MEMBER_ID=8e9e\nCOVEY_TOOK=1ms\n"))
     }
 
-    @Test func `that hangs holds up nobody, and gets everything when it goes on`() throws {
+    @Test func `a stalled journal does not block, and gets all lines when it resumes`() throws {
         let datagrams = Datagrams()
         let log = Logger(
             level: .info, outputs: [try JournalSink(identifier: "etcd", message: .plain, path: datagrams.path)], sampling: false)
@@ -265,7 +265,7 @@ private let sample = LogRecord(
         }
     }
 
-    @Test func `gets etcd's JSON line when asked by name, and long lines cut`() throws {
+    @Test func `gets etcd's JSON line when configured explicitly, with long lines truncated`() throws {
         let datagrams = Datagrams()
         let sink = try JournalSink(identifier: "etcd", message: .json, path: datagrams.path)
         var record = sample

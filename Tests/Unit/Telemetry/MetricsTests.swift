@@ -5,7 +5,7 @@ import Testing
 @testable import Telemetry
 
 @Suite struct Metrics {
-    @Test func `what is frequent is measured once in sixteen times, and counted for all`() {
+    @Test func `frequent operations are sampled 1 in 16 and weighted`() {
         var times = SampledTimes()
         let histogram = Histogram([1])
         var measured: [Int] = []
@@ -72,7 +72,7 @@ import Testing
         #expect(family("other").value == 50)
     }
 
-    @Test func `children can be forgotten, constants replaced`() {
+    @Test func `children can be removed and info metrics replaced`() {
         let registry = MetricsRegistry()
         let version = registry.gauges("v", "v", ["cluster_version"])
         ServerMetrics.announce(version, "3.4")
@@ -100,7 +100,7 @@ import Testing
         #expect(gauge.value == 4000)
     }
 
-    /// The names that upstream's alert rules and dashboard ask for.
+    /// The metric names that upstream's alert rules and dashboard use.
     @Test(arguments: [
         "etcd_server_has_leader", "etcd_server_leader_changes_seen_total", "etcd_server_proposals_applied_total",
         "etcd_server_proposals_committed_total", "etcd_server_proposals_failed_total", "etcd_server_proposals_pending",
@@ -129,11 +129,11 @@ import Testing
         #expect(text.contains("\n" + name + " "))
     }
 
-    @Test func `latency of calls is shown only when asked for`() {
+    @Test func `RPC latency is exposed only with extensive metrics`() {
         #expect(ServerMetrics(extensive: false).grpc.handlingSeconds == nil)
     }
 
-    @Test func `code whose file is gone from the disk is counted once a file`() {
+    @Test func `each replaced library is counted once`() {
         let maps = """
             55d0a000-55d0b000 r-xp 00000000 08:01 12 /usr/bin/covey
             7f00a000-7f00b000 r--p 00000000 08:01 17 /usr/lib/x86_64-linux-gnu/libssl.so.3 (deleted)

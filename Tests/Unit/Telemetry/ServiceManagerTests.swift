@@ -3,7 +3,7 @@ import Systemd
 import Testing
 
 @Suite struct `Service manager` {
-    @Test func `hears every state`() throws {
+    @Test func `receives every notification`() throws {
         let datagrams = Datagrams()
         let manager = ServiceManager(socket: datagrams.path)
         try manager.ready(status: "leader,\nlag 0")
@@ -18,7 +18,7 @@ import Testing
         #expect(datagrams.nextText() == "STOPPING=1")
     }
 
-    @Test func `absent is no failure, gone is one`() throws {
+    @Test func `an unset socket is not an error, a missing one is`() throws {
         try ServiceManager(socket: nil).ready()
         #expect(!ServiceManager(socket: "").isPresent)
         #expect(throws: (any Error).self) { try ServiceManager(socket: "/nonexistent/socket").ready() }

@@ -1,13 +1,12 @@
-// Every command of `covey ctl` with its options and help. The texts are etcdctl's, because the help must be identical when the
-// program is called by that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release
-// applies.
+// Every command of `covey ctl` with its options and help. The texts are etcdctl's, because the help must be identical when the binary is
+// invoked under that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
 
 import CLI
 
 enum CtlCommandTree {
     static func root(named name: String, _ release: ToolRelease) -> Command {
         var root = Command(
-            name, "", release.isEtcds ? "A simple command line client for etcd3." : "Talks to etcd and Covey servers.",
+            name, "", release.isEtcds ? "A simple command line client for etcd3." : "A command line client for etcd and Covey servers.",
             options: globals(release))
         root.commands =
             [
@@ -171,23 +170,23 @@ enum CtlCommandTree {
     static let space = Command(
         "du", "[options] [prefix]", "Shows which prefixes take the most space",
         description: """
-            Shows which prefixes take the most space: bytes of keys and their present values, keys, leases, and how many older
-            revisions are kept of them at most. The largest come first, the whole last.
+            Shows which prefixes use the most space: the bytes of keys and current values, the number of keys and leases, and an
+            upper bound on the number of old revisions. The largest prefixes come first, and the total comes last.
 
-            Everything is read once, a few megabytes at a time, so nobody has to wait for it.
+            All keys are read once, a few megabytes at a time, so other clients are not delayed.
             """,
         options: [
             Option("depth", .integer(bits: 64), default: "2", "Number of levels of prefixes to show"),
-            Option("separator", .text, default: "/", "What separates the parts of keys"),
-            Option("lines", .integer(bits: 64), default: "40", "How many of the largest to show"),
+            Option("separator", .text, default: "/", "The byte that separates the levels of a key"),
+            Option("lines", .integer(bits: 64), default: "40", "Maximum number of prefixes to show"),
             Option("output", .text, default: "table", shorthand: "o", "table or json", choices: ["table", "json"]),
         ])
 
     static let quota = Command(
-        "quota", "<subcommand>", "Limits how much room the keys below a prefix take",
+        "quota", "<subcommand>", "Limits the space that the keys under a prefix may use",
         description: """
-            Limits how much room the keys below a prefix take, in their present versions. What would exceed a quota is refused;
-            deleting is always allowed. Members of Covey enforce quotas, those of etcd do not.
+            Limits the space that the current versions of the keys under a prefix may use. Writes that would exceed a quota are
+            refused; deletes are always allowed. Covey members enforce quotas, etcd members do not.
 
             A quota does not isolate tenants. Old revisions are not counted, so a client that keeps overwriting its keys can still
             fill the store for everybody. Use automatic compaction and per-client rate limits, or separate clusters.
@@ -197,7 +196,7 @@ enum CtlCommandTree {
                 "set", "<prefix> <size>", "Sets the quota of a prefix",
                 description: "Sets the quota of a prefix: 200MB, 1GiB, or a number of bytes."),
             Command("ls", "", "Lists quotas, and how much of each is used"),
-            Command("rm", "<prefix>", "Removes the quota of a prefix; its keys stay"),
+            Command("rm", "<prefix>", "Removes the quota of a prefix, but not its keys"),
         ])
 
     static let lease = Command(

@@ -1,4 +1,4 @@
-// Why a command failed: the exit code for scripts and the line for people. The codes are etcdctl's.
+// The failure of a ctl or util command: an exit code and a message. The codes are etcdctl's.
 
 import GRPC
 
@@ -12,7 +12,7 @@ package struct CtlFailure: Error, Equatable, Sendable {
         case badInput = 3
         /// A flag has a value that is not supported.
         case badFeature = 4
-        /// The server ended something that should continue, or a stream broke.
+        /// The server cancelled a long-running request, or a stream broke.
         case interrupted = 5
         /// The arguments are invalid.
         case badArguments = 128
@@ -21,7 +21,7 @@ package struct CtlFailure: Error, Equatable, Sendable {
     package var code: Int32
     /// Empty when everything has been printed already.
     package var message: String
-    /// Further advice for people. It is shown only under Covey's own name, where no script compares the text.
+    /// A suggested remedy. Under etcdctl's name it goes to a separate log line, so that the text that scripts match is unchanged.
     package var advice = ""
 
     package init(_ exit: Exit, _ message: String, advice: String = "") {
@@ -35,7 +35,7 @@ package struct CtlFailure: Error, Equatable, Sendable {
         self.message = message
     }
 
-    /// A request's answer was an error.
+    /// Creates the failure for an error response.
     package init(_ status: GRPCStatus, exit: Exit = .error) { self.init(exit, status.shown) }
 
     static func arguments(_ message: String) -> CtlFailure { CtlFailure(.badArguments, message) }

@@ -17,7 +17,7 @@ struct CtlHelp {
         ("Utility commands", ["check", "completion", "help", "make-mirror", "options", "version"]),
     ]
 
-    /// The command tree of 3.7, whose list of all commands says how to see more of a group.
+    /// Adapts the command tree to 3.7, whose top-level help has sections and points to each group's own help.
     static func inSections(_ root: Command) -> Command {
         var root = root
         for i in root.commands.indices {
@@ -75,7 +75,7 @@ struct CtlHelp {
 }
 
 enum CtlVersion {
-    /// The name in the output of `help` and `version`. Under etcdctl's name, this includes the imitated release.
+    /// The version in the output of `help` and `version`. Under etcdctl's name, this is the emulated etcd release.
     static func shown(_ name: String, _ release: ToolRelease) -> String {
         name == "etcdctl" ? "\(release.shownLevel.release)" : ProgramVersion.covey
     }

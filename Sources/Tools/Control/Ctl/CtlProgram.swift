@@ -1,4 +1,4 @@
-// `covey ctl`, also called as `etcdctl`, from the command line to the exit code.
+// The entry point of `covey ctl`, which also runs under the name `etcdctl`.
 
 import CLI
 import Compatibility
@@ -24,7 +24,7 @@ package enum CtlProgram {
             console.show(error)
             return error.code
         }
-        // Since 3.6 this variable is unknown, and every call warns about it.
+        // Since 3.6 etcdctl does not recognize this variable, and warns about it on every call.
         if (release.level ?? .v3_5) == .v3_5 {
             if let refusal = refusedVersion(environment.value("ETCDCTL_API")) {
                 console.errorLine(refusal)

@@ -38,7 +38,7 @@ enum AcceptDamageCommand {
         console.line("\(store): the damage is accepted. Start the member, then write or delete these keys.")
     }
 
-    /// One line for each damaged revision. Throws unless a server can start on the store as it is.
+    /// Returns one line for each damaged revision. Throws unless a server could start on the store despite the damage.
     private static func describe(_ revisions: [Bytes], _ directory: CoveyDirectory) throws(CtlFailure) -> [String] {
         let store = try directory.store()
         let view = store.view()

@@ -1,5 +1,5 @@
-// Checks that the two flags with a member's own peer URLs agree, after resolving names. If a member started with other URLs than
-// the cluster has for it, nobody would find it.
+// Checks that --initial-advertise-peer-urls matches the member's entry in --initial-cluster, after resolving names. Otherwise its peers
+// could not reach the member.
 
 import CLI
 import Linux

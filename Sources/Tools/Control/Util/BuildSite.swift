@@ -1,11 +1,11 @@
-// Builds a data directory beside its final place. It gets its name only when everything in it is on the disk, so nobody can start a
-// half-built one.
+// Builds a data directory under a temporary name, and renames it only when all its contents are durable, so that a server can never start
+// from a half-built directory.
 //
 //     DIR does not exist        built in DIR.part, renamed to DIR
-//     DIR is there and empty    (a mount point, perhaps) built in DIR/.part/member, renamed to DIR/member
+//     DIR exists and is empty   (it may be a mount point) built in DIR/.part/member, renamed to DIR/member
 //
-// If the log has a folder elsewhere, it is built in WAL.part and renamed first. A crash between the two renames leaves a log
-// without a directory, from which nothing starts. The next attempt removes what an interrupted one left.
+// A separate WAL directory is built in WAL.part and renamed first. A crash between the two renames leaves a WAL without a data directory,
+// from which no server starts. The next attempt removes the leftovers of an interrupted one.
 
 import Glibc
 import Linux
@@ -21,10 +21,10 @@ final class BuildSite {
     private let part: String
     private let isInside: Bool
     private let walPart: String?
-    /// Held until the process ends or the site is abandoned, so that nobody else builds here at the same time.
+    /// Held until this object is released, so that no other process builds the same directory.
     private var lock: DirectoryLock?
-    /// Whether `part` may be deleted. False until the path was checked, and again once the directory has its final name. (A class
-    /// whose initialiser throws is still deinitialised.)
+    /// Whether `deinit` may delete `part`. False until the path has been checked, because `deinit` also runs if the initialiser throws, and
+    /// false again after the final rename.
     private var removesPart = false
 
     private static let partName = ".part"
@@ -100,16 +100,16 @@ final class BuildSite {
         }
     }
 
-    // MARK: What was there before
+    // MARK: Leftovers of earlier attempts
 
-    /// Removes the files of an interrupted attempt, but only if they look like one and nobody uses them.
+    /// Removes the files of an interrupted attempt, but only if all their names are expected and the directory is not locked.
     private func removeLeftovers() throws(CtlFailure) {
         guard Disk.exists(part) else { return }
         let names = BuildSite.names(part) ?? ["?"]
         let memberNames = names.contains("member") ? BuildSite.names(part + "/member") ?? ["?"] : []
         guard BuildSite.ownNames.isSuperset(of: names), BuildSite.ownMemberNames.isSuperset(of: memberNames) else {
             throw CtlFailure(
-                .error, "\(quoted(part)) exists and was not left by a broken-off restore",
+                .error, "\(quoted(part)) exists and was not left by an interrupted restore",
                 advice: "Move it away, or choose another data directory.")
         }
         if memberNames.contains("lock") {
@@ -129,7 +129,7 @@ final class BuildSite {
 
     /// Nil when the directory cannot be read.
     private static func names(_ directory: String) -> [String]? {
-        // Callers do not need to know why.
+        // Callers treat every error as "not usable".
         try? Disk.names(in: directory)
     }
 

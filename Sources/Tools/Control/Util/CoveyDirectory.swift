@@ -1,5 +1,5 @@
-// One of our data directories, locked, with no member running in it. Every offline command but `inspect` gets its directory here, and
-// a damaged store is refused: whatever a command wrote from damaged records would have valid checksums.
+// A locked Covey data directory whose member is stopped. Every offline command except `inspect` opens its directory through this type. A
+// damaged store is refused, because data copied from damaged records would get valid checksums.
 
 import Formats
 import LMDB
@@ -22,20 +22,20 @@ struct CoveyDirectory {
         if Disk.exists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 
-    /// Only for commands that deal with damage themselves, or do not read the store.
+    /// Skips the integrity check. Only for commands that handle damage themselves, or do not read the store.
     init(unexamined path: String, wal: String? = nil) throws(CtlFailure) {
         data = DataDirectory(path, wal: wal)
         guard Disk.exists(data.formatFile) else {
             let isEtcds = Disk.exists(EtcdDirectory.databasePath(path))
             throw CtlFailure(
                 .error, "\(path) is not a data directory of Covey" + (isEtcds ? ", but one of etcd" : ""),
-                advice: isEtcds ? "See `covey util import --help`." : "Name the folder given to the server as --data-dir.")
+                advice: isEtcds ? "See `covey util import --help`." : "Specify the directory that the server uses as --data-dir.")
         }
         let file = data.lockFile
         lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(file) }
     }
 
-    /// Reads the whole store, without LMDB, which may crash on damage.
+    /// Verifies the whole store. It does not use LMDB, which may crash on damaged pages.
     @discardableResult
     func requireIntactStore() throws(CtlFailure) -> StoreFindings {
         let findings = StoreExamination.run(data.store)

@@ -22,7 +22,7 @@ enum DefragCommand {
             guard StoredFile.exists(file) else {
                 throw CtlFailure(
                     .error, "\(directory) is not a data directory: there is no \(file)",
-                    advice: "Name the folder given to the server as --data-dir.")
+                    advice: "Specify the directory that the server uses as --data-dir.")
             }
             try report(file, invocation.console) { () throws(CtlFailure) in
                 let database = try ImageFile(file)
@@ -58,7 +58,7 @@ enum DefragCommand {
 
     private static func shown(_ bytes: Int) -> String { ByteSize.format(UInt64(bytes)) }
 
-    // MARK: ours
+    // MARK: Covey's store
 
     private static func rewriteStore(_ source: CoveyDirectory) throws(CtlFailure) {
         let new = source.data.store + ".defrag"

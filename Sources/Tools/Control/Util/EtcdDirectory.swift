@@ -40,7 +40,7 @@ struct EtcdDirectory {
         guard Disk.exists(path) else {
             throw CtlFailure(
                 .error, "\(directory) is not a data directory of etcd: there is no \(path)",
-                advice: "Name the folder given to etcd as --data-dir.")
+                advice: "Specify the directory that etcd uses as --data-dir.")
         }
         let file = try ImageFile(path)
         guard file.lock() else {
@@ -59,7 +59,7 @@ struct EtcdDirectory {
                 .error,
                 "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "
                     + "\(log.snapshotIndex): it was replaced or rolled back",
-                advice: "Take another member, or restore a snapshot.")
+                advice: "Use another member's data directory, or restore a snapshot.")
         }
         let received = try locked(path, in: path)
         var newFacts = try checked(received)
@@ -88,14 +88,14 @@ struct EtcdDirectory {
             throw CtlFailure(
                 .error,
                 "\(database.path) is at entry \(consistentIndex), the log in \(log.wal) ends at \(log.lastIndex): "
-                    + "a part of the log is lost", advice: "Take another member, or restore a snapshot of this one.")
+                    + "a part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
         }
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
             version.release > Level.newest.version
         else { return }
         throw CtlFailure(
             .error,
-            "the cluster of \(path) runs at \(version), this server is of \(Level.newest): "
+            "the cluster of \(path) runs at \(version), but this server supports at most \(Level.newest): "
                 + "it cannot join such a cluster", advice: "Save a snapshot and restore it into a new cluster.")
     }
 }

@@ -1,8 +1,8 @@
-// Converts the data of a member of etcd 3.4 to 3.7 to our format, in any place. The member keeps its identity, log, term and vote,
-// so it can rejoin its cluster, whatever software the other members run.
+// Converts the data of an etcd 3.4 to 3.7 member to Covey's format; the caller chooses the destination. The member keeps its identity, log,
+// term and vote, so it can rejoin its cluster, whether the other members run etcd or Covey.
 //
-//     member/snap/db    the records; members from the log, since the database's are not kept up to date by 3.5
-//     member/wal/*.wal  what the log holds beyond the database is applied
+//     member/snap/db    copied, except for the membership, which 3.5 does not keep up to date there
+//     member/wal/*.wal  supplies the membership; entries that the database lacks are applied
 
 import Formats
 import LMDB
@@ -23,7 +23,7 @@ struct EtcdImport {
         try EtcdImport.checkKeys(source.log)
     }
 
-    /// Keys of the v2 API are not kept here, and nobody should learn that when they are gone. The snapshot was checked when it was read.
+    /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.
     private static func checkKeys(_ log: StoredLog) throws(CtlFailure) {
         for entry in log.recovered.entries where entry.kind == 0 {
             guard let data = entry.data, let key = LegacyEntry.keyOfClient(in: data.rawSpan) else { continue }
@@ -31,7 +31,7 @@ struct EtcdImport {
                 .error,
                 "detected disallowed v2 WAL for stage --v2-deprecation=write-only: entry \(entry.index) changes the key \(key) of the "
                     + "v2 API, which this server does not keep",
-                advice: "Start the old etcd again, delete what is below /v2/keys, and let it make a snapshot (--snapshot-count).")
+                advice: "Start the old etcd again, delete all keys under /v2/keys, and wait until it takes a snapshot (--snapshot-count).")
         }
     }
 
@@ -47,7 +47,7 @@ struct EtcdImport {
         return try LogReplay.apply(source.log, upTo: commitIndex, to: path)
     }
 
-    /// Copies the database, with the members as the log knows them.
+    /// Copies the database, taking the membership from the log.
     func fillStore(_ path: String) throws(CtlFailure) {
         let facts = source.facts
         var check = RecordCheck()
@@ -72,7 +72,7 @@ struct EtcdImport {
         } catch { throw CtlFailure(.error, "\(error)") }
     }
 
-    /// The facts that a log message should contain.
+    /// The fields for the log line that reports the import.
     func facts(entriesApplied: Int) -> [(String, String)] {
         [
             ("database-index", "\(source.consistentIndex)"), ("entries-applied", "\(entriesApplied)"),

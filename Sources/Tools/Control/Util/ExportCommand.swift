@@ -53,7 +53,7 @@ enum ExportCommand {
                 try FileTree.remove(copy)
                 try Disk.makeDirectory(copy)
             }
-            defer { try? FileTree.remove(copy) }  // it is of no use to anybody, and its name says what it is
+            defer { try? FileTree.remove(copy) }  // best effort: the copy is only a temporary file
             try FileTree.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
             console.info("applied entries of the log that the store did not have yet", json: [("entries", "\(entries)")])
@@ -73,7 +73,7 @@ enum ExportCommand {
             let image = try store.snapshot()
             var target = try NewFile(path, temporaryPath: path + ".part")
             while let piece = image.next(pieceBytes) {
-                // The digest comes after the image, and may have to be cut off.
+                // The digest follows the image, and is dropped unless `withDigest` is set.
                 let over = max(0, image.imageBytes - (image.fileBytes - image.remainingBytes - piece.count))
                 try target.append(withDigest ? piece : Bytes(piece.prefix(over)))
             }
@@ -97,11 +97,11 @@ enum ExportCommand {
         member.tell("exported data directory", [("data-dir", site.directory)], console)
     }
 
-    /// When this ends, the directory has etcd's format again, and the old data is kept. A second call does nothing, so the command
-    /// can run before each start of an etcd.
+    /// Converts the directory back to etcd's format and keeps the old data. The command is idempotent, so it can run before each start of
+    /// etcd.
     private static func exportInPlace(_ path: String, _ invocation: UtilInvocation) throws(CtlFailure) {
         guard invocation.path("wal-dir") == nil else {
-            throw .arguments("--wal-dir names the log of a new directory; with --in-place it is --source-wal-dir")
+            throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let wal = invocation.path("source-wal-dir")
         guard CoveyDirectory.isOne(path) || !Disk.exists(EtcdDirectory.databasePath(path)) else {
@@ -119,7 +119,7 @@ enum ExportCommand {
     }
 }
 
-/// One of our members, checked to be fit for etcd.
+/// A stopped Covey member whose data has been checked to be usable by etcd.
 private struct StoppedMember {
     let log: StoredLog
     let store: LMDBStore
@@ -132,7 +132,7 @@ private struct StoppedMember {
             throw CtlFailure(
                 .error,
                 "the member in \(source.data.root) has lost entries that it had acknowledged, and does not vote until it has them again",
-                advice: "etcd would vote. Start the member here until it says that it has everything, and then export it.")
+                advice: "etcd would let it vote. Run the member with Covey until it has caught up, then export it.")
         }
         log = try source.log()
         store = try source.store()
@@ -140,7 +140,7 @@ private struct StoppedMember {
         guard applied >= log.snapshotIndex else {
             throw CtlFailure(
                 .error, "the store is at entry \(applied), before the snapshot at \(log.snapshotIndex)",
-                advice: "A received snapshot has not been taken over yet: start the member once, and stop it.")
+                advice: "A received snapshot is not installed yet. Start the member once, stop it, and try again.")
         }
         version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
     }

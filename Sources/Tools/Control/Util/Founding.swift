@@ -1,5 +1,5 @@
-// Turns the store of an old cluster into that of a new cluster's first member. It changes the members, the position in the log, and
-// the revisions, which must be higher than any seen before. Snapshots and the data of surviving members are treated alike.
+// The changes that turn an old cluster's store into that of a new cluster's founding member: new members, a new log position, and
+// optionally a revision above any that clients have seen. They apply to snapshots and to a surviving member's data alike.
 
 import MVCC
 import Primitives
@@ -18,7 +18,7 @@ struct Founding {
     /// Leaves half of the revisions that the index can hold for later writes.
     private static let revisionMax = RevisionKey.mainMax / 2
 
-    var tooFar: CtlFailure { CtlFailure(.error, "--bump-revision=\(bump) leads beyond the greatest revision, \(Self.revisionMax)") }
+    var tooFar: CtlFailure { CtlFailure(.error, "--bump-revision=\(bump) would exceed the greatest revision, \(Self.revisionMax)") }
 
     /// `revision`: the revision of the data. Nil when adding to it would exceed the largest revision.
     func records(after revision: Int64) -> [Record]? {

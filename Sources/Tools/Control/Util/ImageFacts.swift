@@ -1,4 +1,4 @@
-// Facts collected while walking through an image.
+// Metadata collected while scanning a bbolt image.
 
 import MVCC
 import Primitives

@@ -56,7 +56,7 @@ final class ImageFile {
         }
     }
 
-    /// Reads the whole file in pieces to compute this.
+    /// Verifies the SHA-256 at the end of the file, which reads the whole file.
     func digest() throws(BoltDamage) -> Digest {
         let (imageBytes, hasDigest) = layout
         guard hasDigest else { return .absent }

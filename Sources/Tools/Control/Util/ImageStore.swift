@@ -8,7 +8,7 @@ import Primitives
 final class ImageStore: OrderedStore, StoreView {
     private let image: BoltImage
     private var buckets: [StoreTable: BoltBucket] = [:]
-    /// Damage found on the way. Everything read after it is worthless.
+    /// The first damage found during a scan. Results read after it are invalid.
     private(set) var damage: BoltDamage?
 
     init(_ image: BoltImage) throws(BoltDamage) {

@@ -1,5 +1,5 @@
-// import: converts the data directory of an etcd member to one of ours, see EtcdImport. The new directory is made beside the old
-// one, which is read under the database's lock and not changed, or replaces it (InPlaceImport).
+// import: converts the data directory of an etcd member to Covey's format; see `EtcdImport`. It either creates a new directory and leaves
+// the locked source unchanged, or converts the directory in place (`InPlaceImport`).
 
 import Formats
 import Primitives
@@ -34,7 +34,7 @@ enum ImportCommand {
 
     private static func inPlace(_ path: String, _ invocation: UtilInvocation) throws(CtlFailure) {
         guard invocation.path("wal-dir") == nil else {
-            throw .arguments("--wal-dir names the log of a new directory; with --in-place it is --source-wal-dir")
+            throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let console = invocation.console
         let data = DataDirectory(path, wal: invocation.path("source-wal-dir"))
@@ -44,7 +44,7 @@ enum ImportCommand {
         case .isEmpty:
             throw CtlFailure(
                 .error, "\(path) is not a data directory of etcd: there is no \(EtcdDirectory.databasePath(path))",
-                advice: "Name the folder given to etcd as --data-dir.")
+                advice: "Specify the directory that etcd uses as --data-dir.")
         }
     }
 }

@@ -1,5 +1,5 @@
-// Converts etcd's data directory in place, so that a server of ours continues as the same member with the same log, term and vote.
-// etcd's files are kept in `DATA/member.etcd`. This happens only on request (--import-etcd-data, `covey util import --in-place`).
+// Converts etcd's data directory in place, so that a Covey server continues as the same member with the same log, term and vote. etcd's
+// files are kept in `DATA/member.etcd`. This happens only on request (--import-etcd-data, `covey util import --in-place`).
 
 import Formats
 import Linux
@@ -10,7 +10,7 @@ import WAL
 enum InPlaceImport {
     enum Outcome { case done, wasOurs, isEmpty }
 
-    /// `objection`: returns why this data must not be converted. It is asked before anything is changed.
+    /// `objection` is called before anything is changed, and may veto the conversion by returning a reason.
     static func run(
         _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
     ) throws(CtlFailure) -> Outcome {
@@ -62,18 +62,18 @@ enum InPlaceImport {
         let needed = UInt64(neededBytes)
         guard free < needed else { return }
         throw CtlFailure(
-            .error, "\(data.root) has \(free >> 20) MiB free, and taking over what etcd wrote there may need \(needed >> 20) MiB",
+            .error, "\(data.root) has \(free >> 20) MiB free, but importing etcd's data may need \(needed >> 20) MiB",
             advice: "Free some space, or build the new directory on another disk: covey util import \(data.root) --data-dir NEW")
     }
 
-    /// An etcd that was started in the meantime waits for this lock, but the log it has read no longer belongs to it. So the lock
-    /// is held until this process ends.
+    /// Holds the database lock until this process exits. An etcd that was started in the meantime is blocked on that lock, and must stay
+    /// blocked, because the log that it has already read now belongs to Covey.
     private static func keepLocked(_ database: ImageFile) { _ = unsafe Unmanaged.passRetained(database) }
 }
 
 extension UtilProgram {
-    /// Called by a server before it opens its data directory. Returns nil when the server may go on, or why it may not. `isWanted`:
-    /// convert etcd's data. Without it, only an interrupted conversion is cleaned up.
+    /// Called by a server before it opens its data directory. Returns the reason why the server must not start, or nil. With `isWanted`,
+    /// etcd's data is converted; otherwise only an interrupted conversion is completed or rolled back.
     package static func takeOver(
         _ directory: String, wal: String?, isWanted: Bool, objection: (LogIdentity, Membership) -> String?,
         report: (String, [(String, String)]) -> Void

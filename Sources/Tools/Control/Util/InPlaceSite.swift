@@ -2,11 +2,11 @@
 // format. The new store is built beside the old one, and the old directory is kept complete in `DATA/member.etcd` (or
 // `member.covey`).
 //
-//     DATA/member/covey.json    decides whose the directory is: there, it is ours; not there, it is etcd's
-//     DATA/member.etcd.part     what will be kept, while the conversion is under way; made first, gets its name last
+//     DATA/member/covey.json    the marker: if it exists, the directory is Covey's, otherwise etcd's
+//     DATA/member.etcd.part     the saved copy during the conversion; created first and renamed last
 //
-// The file that decides between the two is changed last, when everything else is on the disk. After a crash at any point one of the
-// two programs can start from the directory, and `settle` completes or reverts what was interrupted.
+// The marker file covey.json is changed last, when everything else is durable. After a crash at any point, either etcd or Covey can start
+// from the directory, and `settle` completes or rolls back the interrupted conversion.
 
 import Formats
 import Glibc
@@ -28,7 +28,7 @@ final class InPlaceSite {
     /// Whether the new files may still be deleted, because nothing depends on them yet.
     private var canBeTakenBack = true
 
-    /// `lock`: the lock of this directory. It keeps other servers and tools of Covey away as long as this value exists.
+    /// `lock` is the directory's lock. It excludes other Covey servers and tools for as long as this object exists.
     init(_ data: DataDirectory, _ way: Way, lock: DirectoryLock) throws(CtlFailure) {
         self.data = data
         self.way = way
@@ -40,7 +40,7 @@ final class InPlaceSite {
         }
     }
 
-    /// Without `finish`, the directory is restored to what it was.
+    /// Rolls the conversion back unless `finish` was called.
     deinit {
         guard canBeTakenBack else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
@@ -48,15 +48,14 @@ final class InPlaceSite {
         if way == .fromEtcd { try? Disk.remove(data.lockFile) }
     }
 
-    /// Keeps a copy of the directory. Files that are never written again get a second name, which takes no time and no space.
+    /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
     func keep() throws(CtlFailure) {
         let kept = InPlaceSite.part(data, way)
         let wal = kept + "/wal"
         try InPlaceSite.share(data.snap.path, kept + "/snap") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
         try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(wal) }
         for name in try InPlaceSite.names(data.wal) where SegmentName(name) != nil {
-            // A killed server may have written this without syncing it. The new store may soon depend on it, so the log must not
-            // lose it any more.
+            // A killed server may have left this segment unsynced. Sync it now, because the new store will depend on its entries.
             try FileTree.sync(data.wal + "/" + name)
             try FileTree.copy(data.wal + "/" + name, to: wal + "/" + name)
         }
@@ -75,7 +74,7 @@ final class InPlaceSite {
 
     /// Switches to the new files, which must all be synced. Returns the path of the previous ones.
     func finish() throws(CtlFailure) -> String {
-        // From here on, only the disk can tell how far this has come.
+        // From here on, only the marker file on disk shows whether the switch has happened.
         canBeTakenBack = false
         try BuildSite.onDisk { () throws(DiskError) in
             switch way {
@@ -91,20 +90,21 @@ final class InPlaceSite {
         return kept
     }
 
-    // MARK: What a crash left
+    // MARK: Crash recovery
 
     static func hasLeftovers(_ data: DataDirectory) -> Bool { Way.allCases.contains { Disk.exists(part(data, $0)) } }
 
-    /// Completes an interrupted switch if it had been decided, and undoes it otherwise. The directory must be locked.
+    /// Completes an interrupted conversion if the marker file was already switched, and rolls it back otherwise. The directory must be
+    /// locked.
     static func settle(_ data: DataDirectory) throws(CtlFailure) {
         for way in Way.allCases where Disk.exists(part(data, way)) {
-            // A killed process may not have synced its decision.
+            // A killed process may not have synced its change to the marker file.
             try BuildSite.onDisk { () throws(DiskError) in try Disk.syncDirectory(data.member) }
             if Disk.exists(data.formatFile) == (way == .fromEtcd) { _ = try tidy(data, way) } else { try takeBack(data, way) }
         }
     }
 
-    /// Removes what the new owner does not use, and renames what is kept.
+    /// Removes the files that the new format does not use, and gives the saved copy its final name.
     private static func tidy(_ data: DataDirectory, _ way: Way) throws(CtlFailure) -> String {
         var kept = data.root + "/" + way.keptName
         var number = 1
@@ -154,18 +154,18 @@ final class InPlaceSite {
         try BuildSite.onDisk { () throws(DiskError) in try Disk.names(in: folder) }
     }
 
-    /// Gives the files of a folder second names in another folder.
+    /// Hard-links the selected files of one directory into another.
     private static func share(_ folder: String, _ other: String, _ isWanted: (String) -> Bool) throws(CtlFailure) {
         try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(other) }
         for name in try names(folder) where isWanted(name) {
             let (from, to) = (folder + "/" + name, other + "/" + name)
-            // Some file systems allow only one name for a file.
+            // Some file systems do not support hard links.
             if unsafe link(from, to) != 0 { try FileTree.copy(from, to: to) }
         }
         try BuildSite.onDisk { () throws(DiskError) in try Disk.syncDirectory(other) }
     }
 
-    /// A point at which tests end the process.
+    /// A failpoint at which tests crash the process or inject an error.
     private static func pass(_ place: Failpoint) throws(CtlFailure) {
         if case .fail(let errno) = place.hit() { throw CtlFailure(.error, "\(DiskError("write", place.name, errno))") }
     }

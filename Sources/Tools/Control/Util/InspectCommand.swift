@@ -1,5 +1,5 @@
-// inspect: shows what data a member has, from its files alone, even while its server runs. When a majority is gone, this has to be
-// known about each remaining member: which has the most data, and what no other has.
+// inspect: shows what data a member has, from its files alone, even while its server runs. Disaster recovery uses this to find the
+// surviving member with the most data, and any entries that exist on only one member.
 
 import Formats
 import Glibc
@@ -24,7 +24,7 @@ enum InspectCommand {
         for line in remains.lines { invocation.console.line(line) }
     }
 
-    // MARK: Looking
+    // MARK: Reading the member's state
 
     private static func ours(_ data: DataDirectory) throws(CtlFailure) -> Remains {
         let log = try log(data)
@@ -50,11 +50,11 @@ enum InspectCommand {
     private static func etcds(_ data: DataDirectory) throws(CtlFailure) -> Remains {
         let path = EtcdDirectory.databasePath(data.root)
         guard Disk.exists(path) else {
-            throw CtlFailure(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Name the server's --data-dir.")
+            throw CtlFailure(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
         }
         let log = try log(data)
         let isFree = try ImageFile(path).lock()
-        // A running server holds the database; only the log says how far the member is.
+        // If a running etcd has locked the database, the member's position is taken from the log alone.
         let facts = isFree ? try facts(data) : nil
         let applied = facts?.consistentIndex ?? log.state.commit
         var remains = Remains(
@@ -78,10 +78,10 @@ enum InspectCommand {
 
     private static let attempts = 5
 
-    /// A server may be writing to the log, and removing old segments.
+    /// Retries, because a running server may be appending to the log and removing old segments.
     private static func log(_ data: DataDirectory) throws(CtlFailure) -> StoredLog {
         for _ in 1..<attempts {
-            if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt tells
+            if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
             usleep(100_000)
         }
         return try StoredLog(wal: data.wal, snap: data.snap)
@@ -100,8 +100,8 @@ extension Remains {
             })
     }
 
-    /// Reads what the member has promised. This is stored outside the data, because a restored copy of the data would not contain
-    /// it.
+    /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
+    /// it back.
     fileprivate mutating func remember(_ file: String) {
         guard let line = NoteFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue else {
             return
@@ -119,7 +119,7 @@ extension Remains {
             return unsafe stat(path, &status) == 0 ? status : stat()
         }
         changed = Int64(status(database).st_mtim.tv_sec)
-        // A folder that cannot be read counts as empty.
+        // A directory that cannot be read counts as empty.
         let logs = ((try? Disk.names(in: data.wal)) ?? []).map { data.wal + "/" + $0 }
         bytes = ([database] + logs).reduce(0) { $0 + UInt64(status($1).st_blocks) * 512 }
     }
@@ -128,12 +128,12 @@ extension Remains {
         var all = [
             "member \(member) of cluster \(cluster), data of \(engine)",
             "log: ends at \(end), committed up to entry \(max(commit, applied)) at least",
-            "store: has everything up to entry \(applied)"
-                + (revision.map { ", revision \($0)" } ?? "; its server runs, so its revision is asked of that")
-                + ", written last \(LogTime.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
+            "store: applied up to entry \(applied)"
+                + (revision.map { ", revision \($0)" } ?? ", revision unknown while etcd is running")
+                + ", last written \(LogTime.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
         ]
         all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
-        all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which is not here" }
+        all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which this data lacks" }
         if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
         if isSilent { all.append("this data is older than what its member had acknowledged: it does not vote") }
         return all
@@ -141,7 +141,7 @@ extension Remains {
 }
 
 extension Remains.Acknowledged {
-    /// The numbers that members store: the term, the vote, the index, and the term of that entry.
+    /// `numbers` are in their stored order: term, vote, entry index, entry term.
     fileprivate init(_ member: MemberID, _ numbers: ArraySlice<UInt64>) {
         let numbers = Array(numbers)
         self.init(

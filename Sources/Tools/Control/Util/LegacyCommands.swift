@@ -1,4 +1,4 @@
-// A command of etcdutl that has nothing to do here. It tells the user what to use instead.
+// An obsolete etcdutl command. It only prints what to use instead.
 
 import Primitives
 import WAL

@@ -1,4 +1,4 @@
-// Applies the entries that a log has beyond its store, with the same state machine as the server.
+// Applies the log entries that a store lacks, offline, with the same state machine as the server.
 
 import Crypto
 import Formats
@@ -20,7 +20,7 @@ enum LogReplay {
         guard let first = entries.first else { return 0 }
         guard first.index == applied + 1 else {
             throw CtlFailure(
-                .error, "the store is at entry \(applied), the log begins at \(first.index): entries between are missing",
+                .error, "the store is at entry \(applied), the log begins at \(first.index): the entries in between are missing",
                 advice: "Use another copy of the member, or a snapshot.")
         }
         let state = try machine(store, log.identity)

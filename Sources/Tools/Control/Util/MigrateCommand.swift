@@ -1,6 +1,6 @@
-// migrate: sets the storage version in a stopped member's database. From 3.6 on, a server refuses a database that is meant for a
-// later release; older servers do not look. Lowering the version is refused while the log since the last snapshot contains entries
-// that the lower release cannot read.
+// migrate: sets the storage version in a stopped member's database. From 3.6 on, a server refuses a database that is meant for a later
+// release; older servers do not check. Lowering the version is refused while the log since the last snapshot contains entries that the
+// lower release cannot read.
 //
 // Our own data directories do not need this, because the server writes the cluster's version there at every start.
 
@@ -34,7 +34,7 @@ enum MigrateCommand {
                 .error,
                 "cannot downgrade storage, WAL contains newer entries, as the target version (\(target)) is lower than the version "
                     + "(\(needed)) detected from WAL logs",
-                advice: "Start the member once more and run `downgrade enable \(target.short)`; they are then behind a snapshot.")
+                advice: "Start the member once more and run `downgrade enable \(target.short)`; a snapshot then covers those entries.")
         }
         if let refusal {
             guard invocation.values.bool("force") else { throw refusal }
@@ -90,7 +90,7 @@ enum MigrateCommand {
         guard source.facts.term != nil else {
             throw CtlFailure(
                 .error, "cannot detect storage schema version: missing term information",
-                advice: "The directory is of 3.4, or its member has never been part of a cluster: start it with 3.5 first.")
+                advice: "The directory was written by etcd 3.4, or its member has never been part of a cluster: start it with 3.5 first.")
         }
         return Level.v3_5.version
     }

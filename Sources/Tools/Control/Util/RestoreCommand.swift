@@ -93,7 +93,7 @@ enum RestoreCommand {
                 .error, "snapshot missing hash but --skip-hash-check=false",
                 advice: "\(file.path) is a database file, or a snapshot that was cut off: it has \(file.fileBytes) bytes, "
                     + "which is not a multiple of 512 plus 32. Use another copy; "
-                    + "only a file copied from a data directory may be like that.")
+                    + "only a database copied from a data directory legitimately has no hash.")
         case .bad(let expected, let found):
             let shown = { (digest: Bytes) in
                 console.isEtcdutl
@@ -135,7 +135,8 @@ enum RestoreCommand {
         if tooFar { throw founding.tooFar }
     }
 
-    /// A snapshot of a newer release contains nothing that this server does not know, apart from the version itself.
+    /// Lowers a newer cluster version to the newest supported one. Apart from the version, such a snapshot contains nothing that this
+    /// server cannot read.
     private static func loweredVersion(_ facts: ImageFacts) -> ClusterVersion? {
         guard let text = facts.clusterVersion, let version = ClusterVersion(text),
             version.release > Level.newest.version

@@ -1,6 +1,5 @@
-// snapshot restore DIRECTORY: turns the data of one surviving member into that of a new cluster, including its whole log. It is
-// meant for the loss of a majority of the members. An entry that only this member still has may have been acknowledged, so all
-// entries count, not only those known to be committed.
+// snapshot restore DIRECTORY: builds a new cluster's store from one surviving member, for recovery from quorum loss. The whole log is
+// applied, not only the entries known to be committed, because an entry that only this member still has may have been acknowledged.
 //
 // The old directory is read under its lock and not changed; the work is done on a copy.
 
@@ -21,7 +20,7 @@ enum RestoredMember {
             log = try directory.log()
             try copy(directory.data.store, to: site.data.store)
             try replay(log, path, site.data.store, console)
-            // Keeps the lock, so that nobody starts a member here while it is being read.
+            // Keeps the lock until here, so that no server starts on the directory while it is being read.
             withExtendedLifetime(directory) {}
         } else {
             let directory = try EtcdImport(path, wal: wal)
@@ -46,7 +45,7 @@ enum RestoredMember {
     private static func replay(_ log: StoredLog, _ path: String, _ store: String, _ console: UtilConsole) throws(CtlFailure) {
         let entries = try LogReplay.apply(log, upTo: log.lastIndex, to: store)
         console.info(
-            "took over everything the member had", [("path", path), ("member-id", "\(log.identity.member)")],
+            "applied the member's whole log", [("path", path), ("member-id", "\(log.identity.member)")],
             json: [
                 ("entries-applied", "\(entries)"), ("commit-index", "\(log.state.commit)"), ("last-index", "\(log.lastIndex)"),
             ])
@@ -58,7 +57,7 @@ enum RestoredMember {
         var batch = StoreBatch(number: 1)
         batch.clear(.members)
         batch.clear(.membersRemoved)
-        // The new cluster has not begun the downgrade that was under way.
+        // A downgrade that was in progress does not carry over to the new cluster.
         batch.delete(.cluster, Bytes("downgrade".utf8))
         for record in records { batch.put(record.table, record.key, record.value, append: record.isLast) }
         store.submit(batch)

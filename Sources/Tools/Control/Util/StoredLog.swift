@@ -1,5 +1,5 @@
-// Reads a member's log and the snapshot it continues from, written by etcd or by us in the same format. It changes nothing, even
-// where a start would repair or rename files.
+// Reads a member's WAL and the snapshot it continues from; etcd and Covey use the same format. It is strictly read-only, even where a
+// starting server would repair or rename files.
 
 import Formats
 import Primitives
@@ -51,8 +51,8 @@ struct StoredLog {
     var lastIndex: LogIndex { recovered.entries.last?.index ?? snapshotIndex }
     var state: LogState { recovered.state ?? LogState(term: snapshot?.term ?? 0, commit: snapshotIndex) }
 
-    /// The last entry that is known to be committed. A single member has committed everything it wrote, even if the log does not
-    /// say so yet.
+    /// The last entry that is known to be committed. A sole voter has committed everything it wrote, even if the stored commit index is
+    /// lower.
     func commitIndex(voters: [MemberID]) -> LogIndex {
         let written = max(state.commit, snapshotIndex)
         guard voters == [identity.member] else { return written }

@@ -1,5 +1,5 @@
-// Every command of `covey util`. Commands that etcdutl has use its texts, because the help must be identical when the program is
-// called by that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
+// Every command of `covey util`. Commands that etcdutl has use its texts, because the help must be identical when the binary is invoked
+// under that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
 
 import CLI
 
@@ -53,8 +53,8 @@ enum UtilCommandTree {
             description: release.isEtcds
                 ? ""
                 : """
-                Makes the data directory for a member of a new cluster from a snapshot file, or from the data directory of a member that is
-                left of an old one, whose log is taken to its last entry.
+                Creates the data directory for a member of a new cluster. The source is a snapshot file, or the data directory of a
+                surviving member of an old cluster, whose log is applied up to its last entry.
                 """,
             options: [
                 // Since 3.6 the default is the member's name with `.etcd` appended.
@@ -127,7 +127,7 @@ enum UtilCommandTree {
 
     private static let completion = Command("completion", "[bash|zsh|fish]", "Generate completion script")
 
-    // MARK: ours
+    // MARK: Covey's own commands
 
     private static let verify = Command(
         "verify", "<file or data directory>", "Checks a snapshot file or a data directory in full; changes nothing",

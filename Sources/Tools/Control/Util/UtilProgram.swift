@@ -1,4 +1,4 @@
-// `covey util`, also called as `etcdutl`, from the command line to the exit code. It works only on files and needs no server.
+// The entry point of `covey util`, which also runs under the name `etcdutl`. It works only on files and needs no server.
 
 import CLI
 import Compatibility
@@ -85,7 +85,7 @@ package enum UtilProgram {
     private static func completion(_ invocation: UtilInvocation) throws(CtlFailure) {
         let word = try invocation.onlyWord("completion needs one argument: bash, zsh or fish")
         guard let shell = Shell(rawValue: word) else {
-            throw .arguments("completion knows bash, zsh and fish, not \(GoText.quote(word))")
+            throw .arguments("completion supports bash, zsh and fish, not \(GoText.quote(word))")
         }
         invocation.console.out(Completion(root: invocation.root).script(for: shell))
     }
@@ -108,7 +108,7 @@ package enum UtilProgram {
     }
 }
 
-/// One call of the program.
+/// One invocation of `covey util`: its parsed arguments, the emulated release and the console.
 struct UtilInvocation {
     let parsed: ParsedCommand
     let root: Command

@@ -19,7 +19,7 @@ enum VerifyCommand {
         } else if Disk.isDirectory(path) {
             throw CtlFailure(
                 .error, "\(path) is not a data directory of Covey or etcd",
-                advice: "Name the folder given to the server as --data-dir.")
+                advice: "Specify the directory that the server uses as --data-dir.")
         } else {
             try verifyFile(path, console)
         }
@@ -32,7 +32,7 @@ enum VerifyCommand {
         do throws(BoltDamage) {
             switch try file.digest() {
             case .good: console.line("\(path): the SHA-256 at its end is correct")
-            case .absent: console.line("\(path): has no SHA-256 at its end: a database file, or cut off")
+            case .absent: console.line("\(path): has no SHA-256 at its end; it is a database file or a truncated snapshot")
             case .bad(let expected, let found):
                 throw BoltDamage(
                     "its SHA-256 is \(Hexadecimal.encode(found)), the one at its end \(Hexadecimal.encode(expected))")
@@ -61,7 +61,7 @@ enum VerifyCommand {
                 }
             }
             console.line(
-                "\(file.path): \(image.meta.highWater) pages of \(image.meta.pageBytes) bytes are in order; "
+                "\(file.path): \(image.meta.highWater) pages of \(image.meta.pageBytes) bytes are valid; "
                     + "\(records) records, \(keyRecords) of them revisions, the newest \(facts.revision)")
         } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
     }
@@ -74,7 +74,7 @@ enum VerifyCommand {
         try verify(log, console)
         let findings = try directory.requireIntactStore()
         if findings.hasSums {
-            console.line("\(directory.data.store): all checksums are right")
+            console.line("\(directory.data.store): all checksums are correct")
         } else {
             console.line("\(directory.data.store): its records have no checksums yet; covey finalize adds them")
         }
@@ -91,11 +91,11 @@ enum VerifyCommand {
             }
             if let wrong { throw CtlFailure(.error, "\(store.path): \(wrong)") }
         }
-        // Does what a server does at its start: builds the index of all keys and decodes every table.
+        // Load the store as a starting server does: build the key index and decode every table.
         let state = try LogReplay.machine(store, log.identity)
         let applied = state.appliedIndex
         console.line(
-            "\(store.path): \(records) records are in order; revision \(state.kv.currentRevision), \(state.kv.keyCount) keys, "
+            "\(store.path): \(records) records are valid; revision \(state.kv.currentRevision), \(state.kv.keyCount) keys, "
                 + "\(state.membership.members.count) members, entry \(applied)")
         state.kv.endTurn()
         try checkFit(applied, log, store.path, [log.snap.imagePath(log.snapshotIndex), directory.data.receivedStore])
@@ -114,10 +114,10 @@ enum VerifyCommand {
         if let damage = log.broken.first { throw CtlFailure(.error, "\(damage)") }
         let (segments, records, isTorn) = try log.checkAll()
         console.line(
-            "\(log.wal): \(segments) segments with \(records) records are in order: \(log.identity), term "
+            "\(log.wal): \(segments) segments with \(records) records are valid: \(log.identity), term "
                 + "\(log.state.term), committed \(log.state.commit), last entry \(log.lastIndex)")
         if isTorn { console.line("\(log.wal): the last write was cut off by a crash; the next start removes it") }
-        if let snapshot = log.snapshot { console.line("\(log.snap.path)/\(snapshot.name): is in order") }
+        if let snapshot = log.snapshot { console.line("\(log.snap.path)/\(snapshot.name): is valid") }
     }
 
     private static func checkFit(

@@ -1,14 +1,14 @@
-// The program called as etcdutl prints exactly what the real etcdutl 3.5.1 printed.
+// Invoked as etcdutl, the binary prints exactly what the real etcdutl 3.5.1 printed.
 
 import JSON
 import Primitives
 import TestSupport
 import Testing
 
-@Suite struct `Util: the program called etcdutl` {
+@Suite struct `Util: the binary invoked as etcdutl` {
     private static let recorded = Recorded.lines("util/etcdutl-3.5.1.jsonl")
 
-    @Test func `helps, answers and refuses as etcdutl does`() {
+    @Test func `help, output and errors match etcdutl`() {
         let workshop = Workshop()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         workshop.shell("mkdir full && touch full/x && printf x > file")
@@ -23,7 +23,7 @@ import Testing
         #expect(!workshop.exists("q.part"))
     }
 
-    @Test func `knows what later releases and we added, without listing it`() {
+    @Test func `accepts newer and Covey-only commands without listing them`() {
         let workshop = Workshop()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         #expect(workshop.called("etcdutl", ["hashkv", "s.db"]).output == "423053886, 12, 6\n")
@@ -32,7 +32,7 @@ import Testing
         #expect(workshop.util().output.contains("hashkv"))
     }
 
-    @Test func `etcdctl restores and looks at snapshots too`() {
+    @Test func `etcdctl also has snapshot restore and snapshot status`() {
         let workshop = Workshop()
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         let status = workshop.called("etcdctl", ["snapshot", "status", "s.db"])

@@ -11,7 +11,7 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
     private let workshop = Workshop()
 
     @Test(arguments: versions)
-    func `a recorded directory is taken over and left as it is`(version: String) {
+    func `import converts a recorded directory and leaves the source unchanged`(version: String) {
         workshop.unpack(version, as: "old")
         let before = workshop.fingerprint("old")
         let run = workshop.util("import", "old", "--data-dir", "new", "--wal-dir", "log")
@@ -27,7 +27,7 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
     }
 
     @Test(arguments: versions)
-    func `a recorded directory becomes ours where it lies, and etcd's again`(version: String) {
+    func `a recorded directory is converted in place, to Covey and back`(version: String) {
         workshop.unpack(version, as: "dir")
         workshop.shell("cp -r dir old")
         let old = workshop.fingerprint("old/member").replacing("old/member", with: "KEPT")
@@ -48,7 +48,7 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
     }
 
     @Test(arguments: versions)
-    func `defrag changes the file and not what is in it`(version: String) {
+    func `defrag rewrites the file without changing its records`(version: String) {
         workshop.unpack(version, as: "old")
         #expect(workshop.util("import", "old", "--data-dir", "new").status == 0)
         for directory in ["old", "new"] {
@@ -70,10 +70,10 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
     @Test(arguments: [
         Damage(name: "no database", says: "is not a data directory of") { $0.shell("rm old/member/snap/db") },
         Damage(name: "no log", says: "old/member/wal") { $0.shell("rm -r old/member/wal") },
-        Damage(name: "empty log folder", says: "holds no log") { $0.shell("rm old/member/wal/*") },
+        Damage(name: "empty WAL directory", says: "holds no log") { $0.shell("rm old/member/wal/*") },
         Damage(name: "a bit in the log", says: "\(segment) at byte ") { $0.change(segment) { $0[$0.count / 2] ^= 1 } },
         Damage(name: "the log lost its end", says: "part of the log is lost") { workshop in
-            // Without the newest snapshot the log counts from the one before; cut behind that.
+            // Without the newest snapshot the log is read from the previous one; truncate it after that.
             workshop.shell("rm -f old/member/snap/*16.snap")
             workshop.change(segment) { $0.removeLast(700) }
         },
@@ -97,10 +97,10 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
         #expect(workshop.fingerprint("old") == before)
     }
 
-    @Test func `a database older than the newest snapshot is a rollback, unless the received one lies beside it`() {
+    @Test func `a database older than the newest snapshot is a rollback, unless the received database is present`() {
         workshop.unpack("3.5.1", as: "old")
         workshop.unpack("3.5.1", as: "other")
-        // A database of an earlier moment: a restore of this cluster's own beginning.
+        // Get an older database by restoring this cluster's initial state.
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         #expect(workshop.util("snapshot", "restore", "s.db", "--data-dir", "early").status == 0)
         #expect(workshop.util("export", "early", "--data-dir", "early-etcd").status == 0)

@@ -5,15 +5,15 @@ import Primitives
 import TestSupport
 import Testing
 
-@Suite struct `Util: keys out of a snapshot` {
+@Suite struct `Util: reading keys from a snapshot` {
     private let workshop = Workshop()
 
     @Test(arguments: ["store-3.5.1.snapshot", "store-3.4.23.snapshot"])
-    func `the last word about each key counts`(snapshot: String) throws {
+    func `the latest revision of each key is returned`(snapshot: String) throws {
         workshop.place(snapshot, as: "s.db")
         let all = try JSONValue(parsing: workshop.util("get", "s.db", "", "--prefix", "-w", "json").output)
         let keys = all["kvs"]?.array ?? []
-        // As `verify` counts them: deleted ones are none.
+        // The same count as in `verify`, which excludes deleted keys.
         #expect(keys.count == 5 && all["count"]?.int64 == 5 && all["revision"]?.int64 == 12)
         let first = try #require(keys.first?["key"]?.string.flatMap { Base64.decode($0.utf8) })
         let name = String(decoding: first, as: UTF8.self)
@@ -23,7 +23,7 @@ import Testing
         #expect(workshop.util("get", "s.db").status != 0)
     }
 
-    @Test func `a restore for etcd's own server is what its tool makes of it`() {
+    @Test func `restore --for-etcd matches the result of etcdutl`() {
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         let run = workshop.util("snapshot", "restore", "s.db", "--data-dir", "theirs", "--for-etcd")
         #expect(run.status == 0, "\(run.errors)")

@@ -9,7 +9,7 @@ import Testing
 
 private let segment = "member/wal/0000000000000000-0000000000000000.wal"
 
-@Suite struct `Util: what is left of a member` {
+@Suite struct `Util: the data of a surviving member` {
     private let workshop = Workshop()
 
     private func inspected(_ directory: String) throws -> JSONValue {
@@ -18,7 +18,7 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         return try JSONValue(parsing: run.output)
     }
 
-    /// One entry more than the member's store has, as a leader's last write leaves it.
+    /// Appends one entry that the store lacks, as a leader's last write before a crash would.
     private func append(_ key: String, to directory: String, after: (term: UInt64, index: UInt64)) throws {
         let file = directory + "/" + segment
         var bytes = workshop.read(file)
@@ -34,7 +34,7 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
     }
 
     @Test(arguments: ["3.7.1", "3.6.14", "3.5.1", "3.4.23"])
-    func `data of etcd and ours of the same member say the same`(version: String) throws {
+    func `inspect reports the same for a member in etcd's and in Covey's format`(version: String) throws {
         workshop.unpack(version, as: "old")
         #expect(workshop.util("import", "old", "--data-dir", "ours").status == 0)
         let before = workshop.fingerprint("old")
@@ -45,10 +45,10 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         }
         #expect(theirs["member"]?.string == "b71f75320dc06a6c" && theirs["revision"]?.int64 == 12)
         #expect(theirs["engine"]?.string == "etcd" && ours["engine"]?.string == "covey")
-        #expect(workshop.util("inspect", "ours").output.contains("revision 12, written last 20"))
+        #expect(workshop.util("inspect", "ours").output.contains("revision 12, last written 20"))
     }
 
-    @Test func `a promise that the data does not keep is told`() throws {
+    @Test func `inspect reports data that is behind the ack watermark`() throws {
         workshop.unpack("3.5.1", as: "old")
         let last = try inspected("old")
         let (term, index) = (last["lastTerm"]!.uint64!, last["lastIndex"]!.uint64!)
@@ -63,7 +63,7 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         workshop.write("broken", Bytes(promise(index + 3).utf8))
         #expect(!workshop.util("inspect", "old", "--promise-file", "kept").output.contains("does not vote"))
         let said = workshop.util("inspect", "old", "--promise-file", "broken").output
-        #expect(said.contains("had acknowledged entry \(index + 3) of term \(term), which is not here"))
+        #expect(said.contains("had acknowledged entry \(index + 3) of term \(term), which this data lacks"))
         #expect(said.contains("it does not vote"))
     }
 
@@ -93,7 +93,7 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         #expect(workshop.util("hashkv", "far", "--rev", "13").errors == "Error: mvcc: required revision has been compacted\n")
     }
 
-    @Test func `what cannot be used is refused, and leaves nothing`() {
+    @Test func `an unusable source is refused and leaves no files behind`() {
         workshop.unpack("3.5.1", as: "old")
         #expect(workshop.called("etcdutl", ["snapshot", "restore", "old", "--data-dir", "new"]).errors.contains("is a directory"))
         #expect(workshop.util("import", "old", "--data-dir", "ours").status == 0)

@@ -1,4 +1,4 @@
-// migrate on directories of real members takes the same steps with the same answers as etcdutl, and changes nothing else.
+// migrate on directories of real members takes the same steps with the same output as etcdutl, and changes nothing else.
 
 import Primitives
 import TestSupport
@@ -16,7 +16,7 @@ import Testing
             .split(separator: ",", omittingEmptySubsequences: false).last.map { $0.filter { !$0.isWhitespace } } ?? ""
     }
 
-    @Test func `go up and down one after the other`() {
+    @Test func `can be raised and lowered step by step`() {
         workshop.unpack("3.6.14", as: "old")
         #expect(version() == "3.6.0")
         #expect(migrate("3.6").errors.contains("storage version up-to-date\t{\"storage-version\": \"3.6\"}"))
@@ -38,7 +38,7 @@ import Testing
             (["3.8"], 1, "cannot create migration plan: version \"3.8.0\" is not supported"),
             (["3.7", "--api-level=3.6"], 1, "cannot create migration plan: version \"3.7.0\" is not supported"),
         ] as [([String], Int32, String)])
-    func `that are none are refused in etcdutl's words`(words: [String], status: Int32, error: String) {
+    func `invalid versions are refused with etcdutl's messages`(words: [String], status: Int32, error: String) {
         workshop.unpack("3.6.14", as: "old")
         let before = workshop.fingerprint("old")
         let run = workshop.called("etcdutl", ["migrate", "--data-dir", "old", "--target-version"] + words)
@@ -47,7 +47,7 @@ import Testing
         #expect(workshop.fingerprint("old") == before)
     }
 
-    @Test func `do not fall below what the log holds, unless they are forced`() {
+    @Test func `cannot be lowered below what the log needs without --force`() {
         workshop.unpack("3.6.14-all-kinds", as: "old")
         let refused = migrate("3.5")
         #expect(refused.status == 1)

@@ -26,7 +26,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
                     #expect(run.output == "\(hash), \(revision == 0 ? 12 : revision), 6\n", "\(place) at \(revision)")
                     compared += 1
                 } else if revision != 6 {
-                    // Releases since 3.5.10 do answer at the compacted revision itself, and so do we.
+                    // Like etcd since 3.5.10, Covey serves reads at the compacted revision itself.
                     #expect(run.errors == "Error: \(answer["body"]!.string!)\n", "\(place) at \(revision)")
                     #expect(run.status == 1)
                 }
@@ -85,7 +85,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         #expect(refused.errors.contains("Error: data-dir \"empty\" not empty or could not be read\n"))
     }
 
-    @Test func `what a broken-off restore left is replaced, what is not its own is not`() {
+    @Test func `leftovers of an interrupted restore are replaced, other files are not`() {
         workshop.place("store-3.5.1.snapshot", as: "s.db")
         workshop.shell("mkdir -p d.part/member/wal d.part/member/store.tmp && touch d.part/member/store.tmp/data.mdb")
         #expect(workshop.util("snapshot", "restore", "s.db", "--data-dir", "d").status == 0)
@@ -93,7 +93,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         workshop.shell("mkdir e.part && echo mine > e.part/diary")
         let refused = workshop.util("snapshot", "restore", "s.db", "--data-dir", "e")
         #expect(refused.status == 1)
-        #expect(refused.errors.contains("\"e.part\" exists and was not left by a broken-off restore"))
+        #expect(refused.errors.contains("\"e.part\" exists and was not left by an interrupted restore"))
         #expect(workshop.shell("cat e.part/diary") == "mine\n")
     }
 
@@ -142,7 +142,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
             $0.removeLast(12_000)
         },
         Damage(name: "a page's number", skipsHash: true, says: "it says it is page") { bytes in
-            // Every page behind the metas: whichever are in use.
+            // Damage every page after the two meta pages, to hit those that are in use.
             for page in 2..<6 { bytes[page * 4096] ^= 0x40 }
         },
     ])
@@ -157,9 +157,9 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         #expect(workshop.util("verify", "s.db").status == (damage.name == "digest cut off" ? 0 : 1))
     }
 
-    @Test func `status of our name tells a changed file, under etcdutl's it warns`() {
+    @Test func `a digest mismatch fails covey util, but only warns under etcdutl`() {
         workshop.place("store-3.5.1.snapshot", as: "s.db")
-        // The digest itself: the data are as they were.
+        // Damage only the digest; the data is unchanged.
         workshop.change("s.db") { $0[$0.count - 1] ^= 1 }
         let ours = workshop.util("snapshot", "status", "s.db")
         #expect(ours.status == 1)

@@ -1,11 +1,11 @@
-// Directories and files written by our tools and servers work with the real ones, and the other way round.
+// Directories and files written by Covey work with real etcd, and the other way round.
 
 import Primitives
 import TestSupport
 import Testing
 
 @Suite(.serialized)
-struct `Util: served by both sides` {
+struct `Util: interoperability with etcd` {
     private let workshop = Workshop()
 
     private func restoreWords(_ server: EtcdProcess, _ snapshot: String, _ directory: String) -> [String] {
@@ -28,7 +28,7 @@ struct `Util: served by both sides` {
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `a real server's snapshot, restored by us, is served by ours; ours by a real one`() async throws {
+    func `Covey restores and serves etcd's snapshot, and etcd serves Covey's`() async throws {
         let tools = try #require(RealTools.etcd35, "run: make deps")
         let real = await EtcdProcess(tools + "/etcd").start()
         let control = RealControl(endpoint: "127.0.0.1:\(real.clientPort)")
@@ -64,7 +64,7 @@ struct `Util: served by both sides` {
     private static let servers = [RealTools.etcd35.map { $0 + "/etcd" }, RealTools.etcd34Server].compactMap { $0 }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: servers)
-    func `a killed member goes on as ours, with what its database had not taken yet, and back`(program: String) async throws {
+    func `a killed etcd member moves to Covey and back with its unapplied entries`(program: String) async throws {
         // The database is written when a snapshot of the log is, and otherwise stays behind.
         let lazy = ["--snapshot-count", "50", "--backend-batch-interval", "1h", "--backend-batch-limit", "1000000"]
         let real = await EtcdProcess(program, lazy).start()
@@ -86,7 +86,7 @@ struct `Util: served by both sides` {
         #expect(workshop.util("hashkv", "new").output.hasPrefix(hash + ", "))
         #expect(workshop.util("verify", "new").status == 0)
 
-        // At a level of its own the cluster would rise, and leave the real one behind.
+        // Pin the compatibility version; otherwise the cluster version would rise above what the real etcd supports.
         let ours = await workshop.server(on: "new", like: real, ["--api-level", "3.5"]).start()
         #expect(control.hashKV == hash)
         #expect(control("get", "", "--prefix") == keys)

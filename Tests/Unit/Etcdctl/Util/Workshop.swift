@@ -1,10 +1,10 @@
-// A test's own folder, with our program under its names and the other tools it needs.
+// A temporary directory for one test, with links to the binary under its tool names.
 
 import Glibc
 import Primitives
 import TestSupport
 
-/// Is deleted when the object is released.
+/// The directory is deleted when the object is released.
 final class Workshop {
     let folder: String
     private let covey: String
@@ -23,10 +23,10 @@ final class Workshop {
 
     deinit { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
 
-    /// `covey util ...`, in the folder.
+    /// Runs `covey util ...` in the directory.
     func util(_ words: String...) -> Run { run(covey, ["util"] + words) }
 
-    /// Called by one of the names.
+    /// Runs the binary under one of its tool names.
     func called(_ name: String, _ words: [String]) -> Run { run("./" + name, words) }
 
     func run(_ program: String, _ words: [String]) -> Run {
@@ -42,7 +42,7 @@ final class Workshop {
         return result.output
     }
 
-    /// The server of this checkout with a directory made here, or a real etcd with one.
+    /// Starts this checkout's server, or a real etcd, on a data directory created here.
     func server(_ program: String? = nil, on directory: String, like other: EtcdProcess, _ more: [String] = []) -> EtcdProcess {
         let process = EtcdProcess(
             program ?? folder + "/etcd", name: other.name, ports: (other.clientPort, other.peerPort), more)
@@ -89,7 +89,7 @@ final class Workshop {
 
     func exists(_ name: String) -> Bool { access(folder + "/" + name, F_OK) == 0 }
 
-    /// Names and digests of all files below, to see that nothing changed.
+    /// The names and digests of all files under a path, to check that nothing changed.
     func fingerprint(_ name: String) -> String { shell("find \(name) | sort; find \(name) -type f | sort | xargs sha256sum") }
 }
 

@@ -6,7 +6,7 @@ import Primitives
 import Protobuf
 
 enum AuthCommands {
-    /// If the user root lacks the role root, it gets the role first. Otherwise nobody could disable authentication again.
+    /// Grants the role root to the user root first if necessary. Without it, authentication could never be disabled again.
     static func enable(_ invocation: Invocation) async throws(CtlFailure) {
         try invocation.noWords("auth enable command does not accept any arguments")
         let session = try await CtlSession(invocation)

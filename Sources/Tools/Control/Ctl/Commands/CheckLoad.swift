@@ -7,7 +7,7 @@ import Primitives
 import Protobuf
 
 struct CheckLoad: Sendable {
-    /// The number of puts, either a second or in total.
+    /// The number of puts: per second for `check perf`, in total for `check datascale`.
     var count: Int
     var clients: Int
 
@@ -40,14 +40,14 @@ struct CheckLoad: Sendable {
     }
 }
 
-/// The steps that both checks take before and after their puts.
+/// The key prefix that a check writes to, with the setup and cleanup that both checks share.
 struct CheckGround: Sendable {
     let session: CtlSession
     let prefix: String
 
     var range: KeyRange { .prefix(ArgumentText.bytes(of: prefix)) }
 
-    /// Makes sure that the check overwrites and removes nobody's keys.
+    /// Fails unless the prefix is empty, so that the check cannot overwrite or delete existing keys.
     func claim() async throws(CtlFailure) {
         let request = RangeRequest(key: range.key, rangeEnd: range.end, limit: 1)
         let found = try await orFail { () async throws(ClientError) in
@@ -59,7 +59,7 @@ struct CheckGround: Sendable {
         }
     }
 
-    /// Deletes the written keys, and on request also the history and the space it took.
+    /// Deletes the written keys, then compacts and defragments if the flags request it.
     func clean() async throws(CtlFailure) {
         let request = DeleteRangeRequest(key: range.key, rangeEnd: range.end)
         let removed = try await orFail { () async throws(ClientError) in try await session.client.kv.deleteRange(request) }

@@ -1,4 +1,4 @@
-// check perf: puts keys at a steady rate for a minute, and judges how well the cluster kept up.
+// check perf: puts keys at a steady rate for a minute, and evaluates throughput and latency.
 
 import CLI
 import CoveyClient
@@ -94,7 +94,7 @@ final class PutResults: Sendable {
     var count: Int { state.withLock { $0.seconds.count } }
 }
 
-/// PASS or FAIL, line by line.
+/// The PASS and FAIL lines that `check perf` prints.
 package struct PerformanceVerdict: Equatable, Sendable {
     package private(set) var lines: [String] = []
     package private(set) var isPassed = true

@@ -1,4 +1,4 @@
-// elect: campaigns in an election and stays leader until it is stopped, or shows who leads.
+// elect: campaigns in an election and stays leader until it is stopped, or observes the current leader.
 
 import CoveyClient
 import GRPC
@@ -73,7 +73,7 @@ enum ElectCommand {
                 try await followOne(leader.key, after: revision, session)
                 continue
             }
-            // Nobody leads yet. The first candidate becomes the leader, and the list shows it.
+            // There is no leader yet. Wait for the first candidate, then read the range again.
             let arrivals = WatchFeed(
                 session.client,
                 WatchCreateRequest(

@@ -1,4 +1,4 @@
-// endpoint health, status, hashkv: asks each endpoint one question.
+// endpoint health, status, hashkv: each sends its request to every endpoint.
 
 import CLI
 import CoveyClient
@@ -12,7 +12,7 @@ enum EndpointCommands {
     static func endpoints(_ session: CtlSession) async throws(CtlFailure) -> [String] {
         guard session.values.bool("cluster") else { return session.settings.endpoints }
         do {
-            // In a cluster with users, the list needs one as well.
+            // With authentication enabled, listing the members needs credentials too.
             let list = try await session.client.cluster.memberList(MemberListRequest(linearizable: true), session.options)
             return list.members.flatMap(\.clientURLs)
         } catch {
@@ -51,7 +51,7 @@ enum EndpointCommands {
             do {
                 _ = try await session.client.kv.range(RangeRequest(key: Bytes("health".utf8)), options)
             } catch  where error.is(EtcdError.permissionDenied) {
-                // The endpoint works. Only this user may not read the key.
+                // The endpoint is healthy; this user just lacks permission to read the key.
             }
             health.took = GoDuration.format(Int64(Clock.monotonic() - start))
         } catch {
@@ -112,7 +112,7 @@ enum EndpointCommands {
 }
 
 extension Console {
-    /// Reports `Failed to get the status of endpoint x (context deadline exceeded)`, followed by the real reason for people.
+    /// Prints `Failed to get the status of endpoint x (context deadline exceeded)`, followed by the underlying cause.
     func failed(_ action: String, _ error: ClientError) {
         errorLine("Failed to \(action) (\(error))")
         guard !error.detail.isEmpty else { return }

@@ -26,7 +26,7 @@ enum KeyCommands {
         try checkStyle(&session)
         try await session.show(.get(answer))
         pages?.took(answer)
-        // The timeout applies to each page, so that reading a million keys does not count as late.
+        // The timeout applies to each page separately, so that reading a million keys does not time out.
         while let request = pages?.next {
             answer = try await range(session, request)
             try await session.show(.get(answer))
@@ -46,11 +46,11 @@ enum KeyCommands {
         session.style.valueOnly = true
     }
 
-    /// Receives the range in pieces, whose size the member chooses. Keys are printed as they arrive; other formats need the whole
-    /// answer.
+    /// Receives the range in chunks whose size the member chooses. The simple format prints keys as they arrive; the other formats need the
+    /// whole response.
     private static func stream(_ request: RangeRequest, _ session: inout CtlSession) async throws(CtlFailure) {
         var request = request
-        // Streams refuse any order except by key. A target without an order would ask for one.
+        // RangeStream only supports key order, and `--sort-by` without `--order` would otherwise imply a sort order.
         if session.values.text("order").isEmpty { request.sortOrder = .none }
         let stream = session.client.kv.rangeStream(request, session.options)
         var whole = RangeResponse()
@@ -63,7 +63,7 @@ enum KeyCommands {
             } else {
                 whole.kvs += piece.kvs
             }
-            // Only the last piece has these fields.
+            // Only the last chunk has these fields.
             if let header = piece.header { (whole.header, whole.more, whole.count) = (header, piece.more, piece.count) }
         }
         if session.style.format != .simple { try await session.show(.get(whole)) }

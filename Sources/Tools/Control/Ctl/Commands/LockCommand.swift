@@ -1,4 +1,4 @@
-// lock: waits for the lock, then holds it until it is stopped, or for as long as a given program runs.
+// lock: acquires the lock, then holds it until it is stopped, or for as long as a given command runs.
 
 import CoveyClient
 import GRPC
@@ -48,7 +48,7 @@ enum LockCommand {
         }
     }
 
-    /// Holds the lock while the program runs, and returns the program's exit code.
+    /// Holds the lock while the command runs, and exits with the command's exit code.
     private static func use(
         _ command: [String], _ line: WaitingLine, _ place: WaitingLine.Place, _ session: CtlSession
     ) async throws(CtlFailure) {

@@ -81,7 +81,7 @@ enum MaintenanceCommands {
             } catch {
                 failed = true
                 let took = GoDuration.format(Int64(Clock.monotonic() - start))
-                // A member that did not answer is not asked for its version.
+                // The member did not respond, so do not request its version.
                 let tellsTimes = AnswerForm.of(await session.member.known ?? .usual).tellsTimes
                 session.console.failed("defragment etcd member[\(endpoint)]" + (tellsTimes ? ". took \(took)." : ""), error)
             }

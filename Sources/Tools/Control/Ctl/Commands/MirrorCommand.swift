@@ -125,7 +125,7 @@ struct Mirror: Sendable {
         try await commit(&operations)
     }
 
-    /// A commit may be repeated, because it writes the same values again.
+    /// The transaction is idempotent, so it is safe to retry.
     private func commit(_ operations: inout [RequestOp]) async throws(ClientError) {
         guard !operations.isEmpty else { return }
         _ = try await target.kv.txn(TxnRequest(success: operations), CallOptions(isSafe: true))

@@ -1,4 +1,4 @@
-// quota set, ls, rm: rules are keys like others; what is used is what the member counts that is asked.
+// quota set, ls, rm. Quota rules are stored as ordinary keys; the usage is reported by the member that serves the request.
 
 import CLI
 import CoveyClient
@@ -12,9 +12,9 @@ enum QuotaCommands {
     static func set(_ invocation: Invocation) async throws(CtlFailure) {
         guard invocation.words.count == 2 else { throw .arguments("quota set needs a prefix and a size, such as /team-a 200MB") }
         let (prefix, size) = (invocation.words[0], invocation.words[1])
-        guard !prefix.isEmpty, prefix.utf8.count <= 1024 else { throw .arguments("a prefix has 1 to 1024 bytes") }
+        guard !prefix.isEmpty, prefix.utf8.count <= 1024 else { throw .arguments("the prefix must be 1 to 1024 bytes long") }
         guard let limit = SizeText.parse(size), limit > 0 else {
-            throw .arguments("\(size) is no size; want a number with a unit, such as 200MB or 1GiB")
+            throw .arguments("\(size) is not a valid size; use a number with a unit, such as 200MB or 1GiB")
         }
         let session = try await CtlSession(invocation)
         let request = PutRequest(key: rule(prefix), value: Bytes(String(limit).utf8))
@@ -40,7 +40,7 @@ enum QuotaCommands {
         let answer: CoveyPB.QuotasResponse
         do throws(ClientError) { answer = try await session.client.quotas.list(session.options) } catch {
             guard error.code == .unimplemented else { throw CtlFailure(error) }
-            throw CtlFailure(.error, "this member is etcd's, which knows no quotas by prefix; ask a member of Covey with --endpoints")
+            throw CtlFailure(.error, "this member runs etcd, which does not support prefix quotas; select a Covey member with --endpoints")
         }
         if answer.quotas.isEmpty { session.console.line("no prefix has a quota") }
         for quota in answer.quotas {
@@ -56,15 +56,15 @@ enum QuotaCommands {
 
     private static func rule(_ prefix: String) -> Bytes { PrefixQuotas.home + Bytes(prefix.utf8) }
 
-    /// The rule is replicated to all, but not every member acts on it.
+    /// Warns about members that run etcd: they replicate the rule but do not enforce it.
     private static func tellWhoDoesNotEnforce(_ session: CtlSession) async {
-        // A cluster that does not list its members does not help here.
+        // The warning is best effort, so a failure to list the members is ignored.
         let members = (try? await session.client.cluster.memberList(MemberListRequest(), session.options))?.members ?? []
         for member in members {
             guard let endpoint = member.clientURLs.first else { continue }
             do throws(ClientError) { _ = try await session.client.quotas.list(session.options(to: endpoint)) } catch {
                 guard error.code == .unimplemented else { continue }
-                session.console.warn(PrintableText.line("\(member.name) is a member of etcd, which does not enforce quotas by prefix"))
+                session.console.warn(PrintableText.line("\(member.name) runs etcd, which does not enforce prefix quotas"))
             }
         }
     }

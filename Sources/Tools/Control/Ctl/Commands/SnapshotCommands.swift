@@ -23,7 +23,7 @@ enum SnapshotCommands {
         }
         let version = try await receive(into: path, session)
         session.console.line("Snapshot saved at \(path)")
-        // Members of 3.5 report no version, and their tool prints none.
+        // etcd 3.5 reports no version, and its etcdctl prints none.
         if !version.isEmpty && invocation.release.level != .v3_5 { session.console.line("Server version \(version)") }
     }
 
@@ -110,7 +110,7 @@ struct SnapshotDigest {
         var hash = hash
         let computed = hash.finish()
         guard computed == tail else {
-            return "the snapshot was damaged on its way: expected sha256 \(Hexadecimal.encode(tail)), "
+            return "the snapshot was corrupted in transit: expected sha256 \(Hexadecimal.encode(tail)), "
                 + "got \(Hexadecimal.encode(computed))"
         }
         return nil

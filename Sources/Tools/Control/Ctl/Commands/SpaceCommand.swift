@@ -1,5 +1,5 @@
-// du: shows which key prefixes take up the space. It reads all keys, a few megabytes at a time, so that other clients need not
-// wait. It works with etcd's members as well as with ours.
+// du: shows which key prefixes use the most space. It reads all keys in pages of a few megabytes, so that it does not delay other clients.
+// It works with both etcd and Covey members.
 
 import CLI
 import CoveyClient
@@ -12,10 +12,10 @@ enum SpaceCommand {
         let values = invocation.values
         guard invocation.words.count <= 1 else { throw .arguments("du takes one prefix: \(invocation.words.joined(separator: " "))") }
         let separator = Bytes(values.text("separator").utf8)
-        guard separator.count == 1 else { throw .arguments("--separator is one byte, such as / or .") }
+        guard separator.count == 1 else { throw .arguments("--separator must be one byte, such as / or .") }
         let (depth, lines) = (values.integer("depth"), values.integer("lines"))
-        guard (0...32).contains(depth) else { throw .arguments("--depth is 0 to 32") }
-        guard (1...100_000).contains(lines) else { throw .arguments("--lines is 1 to 100000") }
+        guard (0...32).contains(depth) else { throw .arguments("--depth must be between 0 and 32") }
+        guard (1...100_000).contains(lines) else { throw .arguments("--lines must be between 1 and 100000") }
         let prefix = Bytes((invocation.words.first ?? "").utf8)
         let session = try await CtlSession(invocation)
         let range = KeyRange.prefix(prefix)
@@ -59,7 +59,7 @@ enum SpaceCommand {
         return isMoved
     }
 
-    /// No request returns this revision, but a member refuses to read at older ones, so a binary search finds it.
+    /// Finds the compaction revision. No RPC returns it, but reads below it fail, so a binary search works.
     private static func compactedRevision(_ session: CtlSession) async throws(CtlFailure) -> Int64 {
         let first = RangeRequest(key: [0], countOnly: true)
         let now = try await orFail { () async throws(ClientError) in try await session.client.kv.range(first, session.options) }

@@ -1,4 +1,4 @@
-// watch: prints changes to keys until it is stopped, and runs a program for each event if asked to.
+// watch: prints changes to keys until it is stopped, and optionally runs a command for each event.
 
 import CLI
 import CoveyClient
@@ -54,7 +54,7 @@ enum WatchCommand {
 
     // MARK: Interactive
 
-    /// Each line of input starts another watch, or asks for the progress of the running ones.
+    /// Each line of input starts another watch, or requests progress notifications for the running ones.
     private static func converse(
         _ invocation: Invocation, _ environment: WatchArguments.Environment
     ) async throws(CtlFailure) {
@@ -73,11 +73,11 @@ enum WatchCommand {
             case .watch(let arguments):
                 let feed = WatchFeed(session.client, arguments.request, lost: session.console.lostWatch)
                 feeds.append(feed)
-                // The next line may already ask for the progress of this watch.
+                // Wait for the watch to be created, because the next line may request its progress.
                 await feed.begin()
                 Task {
                     do throws(CtlFailure) { try await follow(arguments, feed, session) } catch {
-                        // As in etcdctl, a failing program or an impossible output format ends everything.
+                        // As in etcdctl, a failing command or an unsupported output format ends the process.
                         session.console.show(error)
                         Exit.now(error.code)
                     }
@@ -89,7 +89,7 @@ enum WatchCommand {
 }
 
 extension WatchResponse {
-    /// The answer only says that nothing else happened up to its revision.
+    /// Whether this is a progress notification, which confirms that there are no further events up to its revision.
     var isProgress: Bool {
         events.isEmpty && !canceled && !created && compactRevision == 0 && (header?.revision ?? 0) != 0
     }
@@ -102,7 +102,7 @@ extension WatchResponse {
 
 extension Console {
     var lostWatch: @Sendable (ClientError) -> Void {
-        { error in warn("the watch lost its connection and tries again", [("error", error.detail.isEmpty ? "\(error)" : error.detail)]) }
+        { error in warn("the watch lost its connection; reconnecting", [("error", error.detail.isEmpty ? "\(error)" : error.detail)]) }
     }
 }
 

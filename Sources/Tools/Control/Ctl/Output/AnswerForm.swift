@@ -1,4 +1,4 @@
-// One table of how the output of each release's tools looks. The output formats ask it, so none of them compares versions.
+// The differences in output between the etcdctl releases. Formatters consult this table instead of comparing versions.
 
 import Compatibility
 
@@ -18,9 +18,9 @@ package struct AnswerForm: Sendable, Equatable {
     let hesitates: Bool
     /// The key for client URLs in member lists with hexadecimal ids.
     let hexClientURLs: String
-    /// Whether `--hex` applies to all JSON answers about members, which then leave out empty fields.
+    /// Whether `--hex` applies to all JSON responses about members, which then omit empty fields.
     let hasHexMembers: Bool
-    /// Whether watches in JSON say why they ended.
+    /// Whether watch responses in JSON include the cancel reason.
     let tellsCancelReason: Bool
     /// The text after the type of an alarm.
     let alarmEnd: String

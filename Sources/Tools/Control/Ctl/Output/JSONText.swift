@@ -129,7 +129,7 @@ struct JSONText {
         json.endArray()
     }
 
-    /// Writes the fields of the header next to those of the answer.
+    /// Writes the header's fields inline with those of the response.
     private mutating func flat(_ header: ResponseHeader?, _ write: (inout JSONWriter) -> Void) {
         json.beginObject()
         if let header { json.headerMembers(header) }
@@ -193,7 +193,7 @@ struct JSONText {
         json.endObject()
     }
 
-    /// Writes answers about members with hexadecimal ids, as 3.7 does.
+    /// Writes member responses with hexadecimal IDs, as 3.7 does.
     private mutating func members(_ header: ResponseHeader?, _ members: [Member], added: Member? = nil) {
         let header = header ?? ResponseHeader()
         json.beginObject()

@@ -1,5 +1,4 @@
-// Prints the encoded message of the answer and nothing else. For leases only the header is printed, because that is what etcdctl
-// has always done.
+// The protobuf output format: the encoded response and nothing else. Like etcdctl, it prints only the header for leases.
 
 import Primitives
 import Protobuf

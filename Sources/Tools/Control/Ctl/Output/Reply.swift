@@ -1,5 +1,5 @@
-// The result of a command, before it is formatted. Formatting is a pure function of this value and a style, so every format of
-// every answer can be tested from recorded bytes, without a server.
+// The result of a command, before it is formatted. Formatting is a pure function of this value and a style, so every format of every
+// response can be tested from recorded bytes, without a server.
 
 import Formats
 import Primitives
@@ -86,8 +86,8 @@ package struct EndpointHashKV: Sendable {
 }
 
 extension Reply {
-    /// The bytes for standard output. If this kind of answer does not have the format, the exit code is 4. Like etcdctl, this is
-    /// noticed only after the request.
+    /// The bytes for standard output. If this kind of response does not support the format, the exit code is 4. As in etcdctl, that is
+    /// detected only after the request.
     package func rendered(_ style: OutputStyle) throws(CtlFailure) -> Bytes {
         switch style.format {
         case .simple: return SimpleText(style).render(self)

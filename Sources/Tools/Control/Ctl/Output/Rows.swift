@@ -1,4 +1,4 @@
-// The columns of answers that are lists. The simple and the table format share them.
+// The columns of list responses, shared by the simple and the table format.
 
 import CLI
 import Formats

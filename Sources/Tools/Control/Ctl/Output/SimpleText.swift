@@ -166,7 +166,7 @@ struct SimpleText {
                 if end == [0] { lines.text("<open ended>") } else { lines.raw(end + [0x29]) }
             }
             lines.line(" is revoked from role \(role)")
-        default: unreachable("no answer about roles: \(reply)")
+        default: unreachable("not a role response: \(reply)")
         }
     }
 
@@ -214,7 +214,7 @@ struct SimpleText {
         case .authStatus(let status):
             lines.line("Authentication Status: \(status.enabled)")
             lines.line("AuthRevision: \(status.authRevision)")
-        default: unreachable("no answer about users: \(reply)")
+        default: unreachable("not a user response: \(reply)")
         }
     }
 }

@@ -1,4 +1,4 @@
-// The table format, for the answers that have one.
+// The table output format, for the responses that support it.
 
 import Primitives
 

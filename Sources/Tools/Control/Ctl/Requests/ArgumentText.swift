@@ -9,7 +9,7 @@ extension AnyText {
 }
 
 package enum ArgumentText {
-    /// A byte that is not valid text becomes U+10FF00 plus its value. Nobody types these characters.
+    /// An invalid UTF-8 byte is mapped to U+10FF00 plus its value, in a private-use range that real input does not contain.
     private static let base: UInt32 = 0x10FF00
 
     package static func text(of bytes: some Collection<UInt8>) -> String {

@@ -1,4 +1,4 @@
-// The keys that a command means: one key, [key, end), a prefix, or all keys from a given one on.
+// The keys that a command selects: one key, [key, end), a prefix, or all keys from a given one on.
 
 import Primitives
 

@@ -14,8 +14,7 @@ package struct RangePages: Equatable {
     /// How many keys the caller still wants; nil without a limit.
     private var rest: Int64?
 
-    /// Nil when the answer must come in one piece: a single key, a count, or an order or filter that a member applies to the whole
-    /// range.
+    /// Nil if the request cannot be paginated: a single key, a count, or an order or filter that applies to the whole range.
     package init?(_ request: RangeRequest) {
         let isChosen =
             request.minModRevision != 0 || request.maxModRevision != 0 || request.minCreateRevision != 0

@@ -1,9 +1,9 @@
-// Splits lines that people type into words: "a\tb" with Go's escapes, 'taken literally', and plain words.
+// Splits interactive input into words: "a\tb" with Go's escapes, 'taken literally', and plain words.
 
 import CLI
 import Primitives
 
-/// Reads a line piece by piece from the front.
+/// Consumes a line token by token.
 struct ScannedText {
     private(set) var rest: Substring
 

@@ -1,6 +1,5 @@
-// Adds up keys, bytes, leases and older revisions by prefix. The pairs must come in the order of their keys. Only the prefixes of
-// the current key are then open, and of the finished ones only the largest are kept, so a million prefixes need no more memory than
-// a hundred.
+// Sums keys, bytes, leases and old revisions by prefix. The input must be in key order. Only the prefixes of the current key are open at
+// any time, and only the largest finished ones are kept, so memory use does not grow with the number of prefixes.
 //
 //     /registry/pods/a/1   ->  "" + /registry/ + /registry/pods/        depth 2; /registry/pods/a/ is counted in /registry/pods/
 
@@ -13,7 +12,7 @@ package struct SpaceTally: Sendable {
         package var keys: Int64 = 0
         /// The bytes of keys and their present values.
         package var bytes: Int64 = 0
-        /// The highest possible number of older revisions.
+        /// An upper bound on the number of old revisions.
         package var oldMost: Int64 = 0
         package var leases: Int64 = 0
     }

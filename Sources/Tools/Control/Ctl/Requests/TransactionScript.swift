@@ -1,5 +1,4 @@
-// Parses the input of `txn`: comparisons, a blank line, requests for when all hold, a blank line, requests for when one does not, a
-// blank line.
+// Parses the input of `txn`: comparisons, success requests and failure requests, each section ended by a blank line.
 //
 //     value("foo") = "bar"
 //
@@ -15,7 +14,7 @@ import Protobuf
 package struct TransactionScript {
     /// Reads the next line without its line break; nil at the end of the input.
     package var nextLine: () -> String?
-    /// Called before each part when a person is typing.
+    /// Called before each section in interactive mode.
     package var prompt: ((String) -> Void)?
 
     package init(nextLine: @escaping () -> String?, prompt: ((String) -> Void)? = nil) {

@@ -9,7 +9,7 @@ package struct WatchArguments: Equatable, Sendable {
     package var revision: Int64
     package var previous: Bool
     package var progress: Bool
-    /// The program to run for each event, with its arguments.
+    /// The command to run for each event, with its arguments.
     package var command: [String]
 
     /// The keys in `ETCDCTL_WATCH_KEY` and `ETCDCTL_WATCH_RANGE_END`.
@@ -75,7 +75,7 @@ package enum InteractiveWatchLine: Sendable {
     case progress
     /// The text goes to standard error, and the next line is read.
     case refused(String)
-    /// An unknown flag, or an invalid value: ends the program, as in `watch` itself.
+    /// An unknown flag or an invalid value, which ends the process as it does for a non-interactive `watch`.
     case wrong(CtlFailure)
 
     private static let parser: CommandLineParser = {

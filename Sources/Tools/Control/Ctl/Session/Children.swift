@@ -1,4 +1,4 @@
-// Runs programs for commands without blocking the threads that tasks run on.
+// Runs the child processes of `lock` and `watch` without blocking the cooperative thread pool.
 
 import CLI
 import Glibc
@@ -22,7 +22,7 @@ enum Children {
         }
     }
 
-    /// Why the program counts as failed; nil for exit status 0.
+    /// The failure message, worded as in Go; nil for exit status 0.
     static func refusal(
         _ result: Result<ChildProcess.Outcome, ChildProcess.Failure>, _ command: [String]
     ) -> String? {

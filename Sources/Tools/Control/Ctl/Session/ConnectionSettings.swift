@@ -16,7 +16,7 @@ struct ConnectionSettings: Sendable {
     var sendBytesMax: Int
     var receiveBytesMax: Int
 
-    /// Asks for the password if a user was given without one.
+    /// Prompts for the password if a user was given without one.
     init(_ invocation: Invocation) throws(CtlFailure) {
         let values = invocation.values
         endpoints = values.list("endpoints")
@@ -36,7 +36,7 @@ struct ConnectionSettings: Sendable {
         tls = try CertificateFlags(values, prefix: "").tls(endpoints: endpoints)
         let jwt = values.text("auth-jwt-token")
         token = jwt.isEmpty ? nil : jwt
-        // A user with a token needs no password, and is not asked for one.
+        // With a token no password is needed, so there is no prompt.
         credentials = try jwt.isEmpty ? Login.credentials(invocation, userFlag: "user", passwordFlag: "password") : nil
     }
 
@@ -64,7 +64,7 @@ struct ConnectionSettings: Sendable {
     }
 }
 
-/// The certificate flags of one side: `--cert`, or `--dest-cert`.
+/// The TLS flags for one cluster: `--cert` and its relatives, or `--dest-cert` and its relatives.
 struct CertificateFlags {
     private let certificate: String
     private let key: String
@@ -122,7 +122,7 @@ enum Login {
 }
 
 enum Passwords {
-    /// The text typed after the prompt, which a terminal does not show. If the input ends early, the text so far is returned.
+    /// Prompts for a password with echo disabled. If the input ends early, returns the text read so far.
     static func ask(_ prompt: String, _ console: Console, _ input: StandardInput) -> String {
         let line = StandardStreams.withoutEcho {
             console.out(prompt)

@@ -1,5 +1,5 @@
-// Writes a command's output. Only results go to standard output; all other messages go to standard error. Called as etcdctl, the
-// program prints exactly etcdctl's texts; under our own name people get colours, advice and progress.
+// Writes a command's output. Results go to standard output, and all other messages to standard error. Invoked as etcdctl, the binary prints
+// exactly etcdctl's texts; as `covey ctl` it adds colours, advice and progress.
 
 import JSON
 import Linux
@@ -7,7 +7,7 @@ import Primitives
 import Telemetry
 
 struct Console: Sendable {
-    /// Whether the program was called as etcdctl, whose texts scripts compare.
+    /// Whether the binary was invoked as etcdctl or etcdutl, whose exact output scripts depend on.
     let isEtcdctl: Bool
     private let colours: Bool
 
@@ -23,7 +23,7 @@ struct Console: Sendable {
 
     func errorLine(_ text: String) { errorLine("", text) }
 
-    /// `mark`: our own text, in colour. The rest may come from a server, so its control characters must not reach the terminal.
+    /// `mark` is a trusted, possibly coloured prefix. `text` may come from a server, so its control characters are escaped.
     private func errorLine(_ mark: String, _ text: String) {
         StandardStreams.write(2, Bytes((mark + PrintableText.of(text) + "\n").utf8))
     }
@@ -39,7 +39,7 @@ struct Console: Sendable {
         }
     }
 
-    /// Prints something that a person should know although the command continues.
+    /// Prints a warning. The command continues.
     func warn(_ message: String, _ fields: [(String, String)] = []) {
         if isEtcdctl { return logLine("warn", message, fields) }
         let details = fields.map { " \($0.0)=\($0.1)" }.joined()
@@ -60,7 +60,7 @@ struct Console: Sendable {
 
     // MARK: Progress
 
-    /// Overwrites the same line again and again. Only used on a terminal, and under Covey's own name.
+    /// Redraws the progress line. Progress is shown only on a terminal, and not under etcdctl's name.
     func progress(_ text: String) {
         guard showsProgress else { return }
         let width = StandardStreams.columns(2)

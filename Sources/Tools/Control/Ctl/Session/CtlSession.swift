@@ -1,4 +1,4 @@
-// Everything a command needs to talk to a cluster: a client, the output format, and the timeout.
+// A command's connection to a cluster: the client, the output format and the timeout.
 
 import CLI
 import CoveyClient
@@ -59,7 +59,7 @@ struct CtlSession: Sendable {
     }
 }
 
-/// Runs a call and turns its failure into the command's.
+/// Runs a client call and converts its error to a `CtlFailure`.
 func orFail<Answer: Sendable>(
     _ call: () async throws(ClientError) -> Answer
 ) async throws(CtlFailure) -> Answer {

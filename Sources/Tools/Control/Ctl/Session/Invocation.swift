@@ -1,4 +1,4 @@
-// One call of the program: its arguments, its name and its environment.
+// One invocation of `covey ctl`: its parsed arguments, its environment and its console.
 
 import CLI
 import Linux
@@ -69,7 +69,7 @@ struct Invocation: Sendable {
 
     func duration(_ name: String) -> Duration { .nanoseconds(values.duration(name)) }
 
-    /// The requested format, which is checked before any server is asked.
+    /// The requested output format, which is validated before any request is sent.
     func style() throws(CtlFailure) -> OutputStyle {
         guard let format = OutputFormat(rawValue: values.text("write-out")) else {
             throw CtlFailure(.badFeature, "unsupported output format")

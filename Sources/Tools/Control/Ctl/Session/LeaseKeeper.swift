@@ -1,5 +1,5 @@
-// Keeps one lease alive by renewing it three times during its time to live. A stream that breaks is opened again. It ends when the
-// server says that the lease is gone, or when so much time has passed that it must be.
+// Keeps one lease alive by renewing it three times per TTL, and reopens the stream if it breaks. It stops when the server reports that the
+// lease is gone, or when the TTL has elapsed without a renewal.
 
 import CoveyClient
 import Linux
@@ -12,7 +12,7 @@ actor LeaseKeeper {
     private var stream: RawStream<LeaseKeepAliveRequest, LeaseKeepAliveResponse>?
     /// When the next renewal is due; nil before the first.
     private var next: ContinuousClock.Instant?
-    /// When the lease ends, as far as this side knows.
+    /// The client's estimate of when the lease expires.
     private var end: ContinuousClock.Instant?
 
     init(_ client: Client, id: Int64) {

@@ -24,7 +24,7 @@ struct LeaseSession: Sendable {
     /// Revokes the lease at once instead of letting it expire. This also deletes its keys.
     func end() async {
         keeping.cancel()
-        // If nobody can be reached, the lease expires by itself.
+        // If no member is reachable, the lease expires on its own.
         _ = try? await client.leases.revoke(LeaseRevokeRequest(id: id), CallOptions(deadline: .after(.seconds(2))))
     }
 }

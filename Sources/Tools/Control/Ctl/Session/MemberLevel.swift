@@ -1,5 +1,5 @@
-// Decides which release's output to imitate when the user has not chosen one: that of the member that answers. The member is asked
-// for its version once, and only when the output differs between releases.
+// Decides which release's output to emulate if the user has not chosen one: that of the member that serves the request. The member's
+// version is requested at most once, and only if the output differs between releases.
 
 import Compatibility
 import CoveyClient
@@ -15,24 +15,24 @@ actor MemberLevel {
         known = chosen
     }
 
-    /// A member that does not report its release counts as 3.5, whose answers all scripts understand.
+    /// A member that does not report its version counts as 3.5, whose output all scripts understand.
     func level(_ options: CallOptions) async -> Level {
         if let known { return known }
-        // An error can be ignored here, because the command itself asks the same member next.
+        // An error can be ignored here, because the command's own request to the same member will report it.
         let status = try? await client.maintenance.status(StatusRequest(), options)
         let level = MemberLevel.level(of: status.map { [$0.version] } ?? [])
         known = level
         return level
     }
 
-    /// The lowest release counts, as it does for a cluster.
+    /// The lowest version wins, as for the cluster version.
     static func level(of versions: [String]) -> Level {
         versions.compactMap { ClusterVersion($0) }.min().map(Level.least(for:)) ?? .usual
     }
 }
 
 extension CtlSession {
-    /// For an existing answer: the member that gave it can be asked.
+    /// The output conventions for `reply`, based on the version of the member that sent it.
     func form(of reply: Reply) async -> AnswerForm {
         if let level = invocation.release.level { return .of(level) }
         switch reply {

@@ -1,13 +1,13 @@
-// The arguments of our own command line as raw bytes. The runtime passes them to `main` only after repairing invalid text.
+// Recovers the exact bytes of the command line. Swift's runtime replaces invalid UTF-8 in arguments with U+FFFD.
 
 import CLI
 import Linux
 import Primitives
 
 enum ProcessWords {
-    /// The same arguments, taken from the kernel where the given ones show signs of repair.
+    /// Returns the arguments, reread from /proc if any of them contains U+FFFD.
     static func exact(_ words: [String]) -> [String] {
-        // If the file cannot be read, the repaired words are used.
+        // If /proc cannot be read, the runtime's arguments are used.
         guard words.contains(where: { $0.unicodeScalars.contains("\u{fffd}") }),
             let bytes = try? StoredFile.read("/proc/self/cmdline")
         else { return words }

@@ -41,7 +41,7 @@ final class StopEvents: Sendable {
         }
     }
 
-    /// Runs something that is cancelled when the program is told to stop.
+    /// Runs `work`, and cancels it when a stop event occurs.
     func guarding<Value: Sendable, Failure: Error>(
         _ work: @escaping @Sendable () async throws(Failure) -> Value
     ) async throws(Failure) -> Value {

@@ -1,8 +1,8 @@
-// A queue for locks and elections. Everybody puts a key under a common prefix, named after a lease, and the owner of the oldest key
-// comes first. The layout is that of etcd's own locks and elections, so both exclude each other.
+// The queue behind locks and elections. Each client puts a key named after its lease under a common prefix, and the owner of the oldest key
+// holds the lock. The layout is that of etcd's concurrency package, so the two interoperate.
 //
-//     mylock/694d7ba0d5f2a1b3    created at revision 84: has it
-//     mylock/694d7ba0d5f2a1b9    created at revision 90: waits for the one before to go
+//     mylock/694d7ba0d5f2a1b3    created at revision 84: holds the lock
+//     mylock/694d7ba0d5f2a1b9    created at revision 90: waits for the previous key to be deleted
 
 import CoveyClient
 import GRPC
@@ -26,11 +26,11 @@ struct WaitingLine: Sendable {
     struct Place: Sendable {
         /// The revision at which our key was created.
         var revision: Int64
-        /// The store's header when it was our turn.
+        /// The response header from the moment the lock was acquired.
         var header: ResponseHeader
     }
 
-    /// Joins the queue and returns when it is our turn. After an error or a cancellation we leave the queue.
+    /// Joins the queue and returns when our key is first. After an error or a cancellation, the key is removed.
     func join(value: Bytes) async throws(ClientError) -> Place {
         do throws(ClientError) {
             let (revision, owner, header) = try await enter(value)
@@ -45,7 +45,7 @@ struct WaitingLine: Sendable {
         }
     }
 
-    /// Creates our key unless it exists, and asks who is first.
+    /// Creates our key unless it exists, and reads the oldest key in the same transaction.
     private func enter(_ value: Bytes) async throws(ClientError) -> (revision: Int64, owner: Int64, ResponseHeader) {
         let first = RangeRequest(
             key: prefix, rangeEnd: rangeEnd(ofPrefix: prefix), limit: 1, sortOrder: .ascend, sortTarget: .create)
@@ -84,14 +84,14 @@ struct WaitingLine: Sendable {
         let feed = WatchFeed(client, WatchCreateRequest(key: key, startRevision: revision + 1))
         while let answer = await feed.next() {
             if answer.events.contains(where: { $0.type == .delete }) { return }
-            // The events were compacted, so the caller has to ask again whether the key still exists.
+            // The events were compacted, so the caller must check again whether the key still exists.
             if answer.compactRevision != 0 { return }
             if answer.canceled { throw ClientError(EtcdError.lostWatcher) }
         }
         throw ClientError(EtcdError.contextCanceled)
     }
 
-    /// Gives up our place.
+    /// Leaves the queue by deleting our key.
     func leave() async throws(ClientError) {
         _ = try await client.kv.deleteRange(DeleteRangeRequest(key: key), CallOptions(isSafe: true))
     }

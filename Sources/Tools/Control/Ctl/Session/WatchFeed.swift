@@ -26,7 +26,7 @@ actor WatchFeed {
     /// Returns when the server has confirmed or refused the watch.
     func begin() async { early = await take(untilCreated: true) }
 
-    /// The next answer with events, with progress, or with the end of the watch. Nil after the end, and when the task is cancelled.
+    /// The next response with events, progress or a cancellation. Nil after the watch has ended, or if the task is cancelled.
     func next() async -> WatchResponse? {
         if let answer = early {
             early = nil
@@ -66,7 +66,7 @@ actor WatchFeed {
         return nil
     }
 
-    /// The answer for a watch that was refused, which contains only the reason.
+    /// Synthesizes the response for a refused watch, which contains only the reason.
     private func refused(_ reason: String) -> WatchResponse {
         var answer = WatchResponse()
         answer.canceled = true
@@ -74,7 +74,7 @@ actor WatchFeed {
         return answer
     }
 
-    /// Asks the server for its progress. The answer arrives like the others.
+    /// Requests a progress notification, which is delivered through `next`.
     func requestProgress() async throws(ClientError) {
         try await opened().send(WatchRequest(requestUnion: .progressRequest(WatchProgressRequest())))
     }

@@ -1,5 +1,4 @@
-// Fetches one HTTP page from a server over a connection of its own. It blocks its thread, with a timeout, so it is only for
-// commands that need a page now and then.
+// A minimal HTTP GET over a dedicated connection. It blocks a thread, with a timeout, so it is only for occasional requests.
 
 import CLI
 import CoveyClient
@@ -28,7 +27,7 @@ struct WebPage {
         let isSecure = endpoint.hasPrefix("https://") || (!endpoint.contains("://") && tls != nil)
         let address = endpoint.firstRange(of: "://").map { String(endpoint[$0.upperBound...]) } ?? endpoint
         guard let (host, port) = HostPort.split(address) else { return nil }
-        // The caller says what a missing page means.
+        // The caller reports the failure.
         guard let resolved = try? SocketAddress.resolve(host: host, port: port).first,
             let descriptor = try? Socket.connect(resolved)
         else { return nil }
