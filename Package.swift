@@ -138,10 +138,19 @@ let package = Package(
 
         // Tools
         module(
-            "Control", "Sources/Tools/Control",
+            "EtcdToolSupport", "Sources/Tools/EtcdToolSupport",
+            ["CLI", "CLinux", "Compatibility", "Formats", "GRPC", "JSON", "Linux", "Primitives", "Protobuf", "Telemetry"]),
+        module(
+            "Etcdctl", "Sources/Tools/Etcdctl",
             [
-                "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON", "LMDB", "Linux",
-                "MVCC", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry", "WAL",
+                "CLI", "Compatibility", "CoveyClient", "EtcdToolSupport", "Etcdutl", "Formats", "GRPC", "HTTP1", "Inventory", "JSON",
+                "Linux", "MVCC", "Primitives", "Protobuf", "TLS",
+            ]),
+        module(
+            "Etcdutl", "Sources/Tools/Etcdutl",
+            [
+                "CLI", "CLinux", "Compatibility", "Crypto", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux", "MVCC", "Primitives",
+                "Protobuf", "Recovery", "StateMachine", "Telemetry", "WAL",
             ]),
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
@@ -152,7 +161,7 @@ let package = Package(
             ]),
         tool(
             "covey", "Sources/Tools/covey",
-            ["Agent", "CLI", "Compatibility", "Control", "CoveyCLI", "Crypto", "Daemon", "Linux", "Operations", "Primitives"]),
+            ["Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives"]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
         // Client
@@ -217,7 +226,10 @@ let package = Package(
             ], data: true),
         tests(
             "EtcdctlTests", "Tests/Unit/Etcdctl",
-            ["CLI", "Compatibility", "Control", "Formats", "JSON", "Linux", "Primitives", "Protobuf", "TestSupport", "covey"], data: true),
+            [
+                "CLI", "Compatibility", "EtcdToolSupport", "Etcdctl", "Formats", "JSON", "Linux", "Primitives", "Protobuf", "TestSupport",
+                "covey",
+            ], data: true),
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [

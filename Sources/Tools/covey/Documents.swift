@@ -3,8 +3,9 @@
 
 import CLI
 import Compatibility
-import Control
 import Daemon
+import Etcdctl
+import Etcdutl
 import Primitives
 
 enum Documents {

@@ -3,9 +3,10 @@
 
 import CLI
 import Compatibility
-import Control
 import Crypto
 import Daemon
+import Etcdctl
+import Etcdutl
 import Glibc
 import Linux
 import Primitives

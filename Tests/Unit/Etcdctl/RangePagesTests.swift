@@ -1,6 +1,6 @@
 // `get` paginates a large range. The pages grow, share one revision, and together equal the unpaginated result.
 
-import Control
+import Etcdctl
 import Primitives
 import Protobuf
 import Testing

@@ -1,7 +1,7 @@
 // Renders recorded responses, decoded from protobuf, in all other formats. The result must equal etcdctl's output byte for byte.
 
 import Compatibility
-import Control
+import EtcdToolSupport
 import Formats
 import JSON
 import Primitives

@@ -1,7 +1,8 @@
 // Arguments and typed lines become the right requests.
 
 import CLI
-import Control
+import EtcdToolSupport
+import Etcdctl
 import Linux
 import Primitives
 import Protobuf

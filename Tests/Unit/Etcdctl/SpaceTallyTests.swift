@@ -1,6 +1,6 @@
 // `du` adds up prefixes of any depth, and its memory does not grow with their number.
 
-import Control
+import Etcdctl
 import Primitives
 import Protobuf
 import Testing

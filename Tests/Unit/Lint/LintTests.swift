@@ -88,7 +88,7 @@ private func imports(_ line: Substring) -> String? {
         let allowed = [
             "Cluster/Planner": [], "Cluster/Operations": ["Planner"], "Cluster/Agent": ["Planner", "Operations"],
             "Tools/CoveyCLI": ["Planner", "Operations"], "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
-            "Tools/Control": [],
+            "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [],
         ]
         for (directory, below) in allowed {
             let found = offenders("Sources/" + directory) { line in

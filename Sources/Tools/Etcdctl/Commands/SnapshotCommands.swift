@@ -1,0 +1,120 @@
+// snapshot save, status, restore.
+
+import CLI
+import CoveyClient
+import EtcdToolSupport
+import Etcdutl
+import Formats
+import Linux
+import Primitives
+import Protobuf
+
+enum SnapshotCommands {
+    // MARK: save
+
+    /// Writes to `FILE.part` first. A file with the final name is complete and synced, and its digest has been checked.
+    static func save(_ invocation: Invocation) async throws(CtlFailure) {
+        guard invocation.words.count == 1 else {
+            throw .arguments("snapshot save expects one argument" + (invocation.release.shownLevel == .v3_5 ? "" : " <filename>"))
+        }
+        let path = invocation.words[0]
+        let session = try await CtlSession(invocation)
+        guard session.settings.endpoints.count == 1 else {
+            let list = session.settings.endpoints.joined(separator: " ")
+            throw CtlFailure(.interrupted, "snapshot must be requested to one selected node, not multiple [\(list)]")
+        }
+        let version = try await receive(into: path, session)
+        session.console.line("Snapshot saved at \(path)")
+        // etcd 3.5 reports no version, and its etcdctl prints none.
+        if !version.isEmpty && invocation.release.level != .v3_5 { session.console.line("Server version \(version)") }
+    }
+
+    /// Returns the version of the server's storage; empty when the server reports none.
+    private static func receive(into path: String, _ session: CtlSession) async throws(CtlFailure) -> String {
+        let part = path + ".part"
+        var file: NewFile
+        do { file = try NewFile(path, temporaryPath: part) } catch {
+            throw CtlFailure(.interrupted, "could not open \(part) (\(StoredFile.shown(error)))", advice: StoredFile.advice(error))
+        }
+        var digest = SnapshotDigest()
+        var received = 0
+        var version = ""
+        var diskFailure: SystemError?
+        let stream = session.client.maintenance.snapshot(SnapshotRequest())
+        do throws(ClientError) {
+            while let piece = try await stream.next() {
+                do { try file.append(piece.blob) } catch {
+                    diskFailure = error
+                    break
+                }
+                digest.update(piece.blob)
+                received += piece.blob.count
+                if !piece.version.isEmpty { version = piece.version }
+                session.console.progress(progress(received, remaining: piece.remainingBytes))
+            }
+        } catch {
+            session.console.endProgress()
+            throw CtlFailure(.interrupted, error.code == .cancelled ? error.message : "\(error)", advice: error.detail)
+        }
+        session.console.endProgress()
+        if let diskFailure {
+            throw CtlFailure(.interrupted, StoredFile.shown(diskFailure), advice: StoredFile.advice(diskFailure))
+        }
+        if let damage = digest.damage(bytes: received) { throw CtlFailure(.interrupted, damage) }
+        do { try file.finish() } catch {
+            throw CtlFailure(.interrupted, "could not write \(path) (\(StoredFile.shown(error)))", advice: StoredFile.advice(error))
+        }
+        return version
+    }
+
+    private static func progress(_ received: Int, remaining: UInt64) -> String {
+        let total = UInt64(received) + remaining
+        let percent = total == 0 ? 100 : UInt64(received) * 100 / total
+        return "snapshot: \(ByteSize.format(UInt64(received))) of \(ByteSize.format(total)) (\(percent) %)"
+    }
+
+    // MARK: status, restore
+
+    /// Both commands belong to the offline tool now. They remain here for older scripts.
+    static func status(_ invocation: Invocation) throws(CtlFailure) {
+        deprecated("status", invocation.console)
+        try UtilProgram.snapshotStatus(invocation.parsed, root: invocation.root, console: invocation.console)
+    }
+
+    static func restore(_ invocation: Invocation) throws(CtlFailure) {
+        deprecated("restore", invocation.console)
+        try UtilProgram.snapshotRestore(invocation.parsed, root: invocation.root, console: invocation.console)
+    }
+
+    private static func deprecated(_ command: String, _ console: Console) {
+        let tool = console.isEtcdctl ? "etcdutl" : "covey util"
+        console.errorLine("Deprecated: Use `\(tool) snapshot \(command)` instead.\n")
+    }
+}
+
+/// Checks the SHA-256 at the end of a snapshot stream while the stream is written. For that it always holds back the last bytes.
+struct SnapshotDigest {
+    private var hash = SHA256()
+    private var tail: Bytes = []
+
+    mutating func update(_ piece: Bytes) {
+        let all = tail + piece
+        let ready = max(0, all.count - SHA256.digestBytes)
+        hash.update(all.rawSpan.extracting(0..<ready))
+        tail = Bytes(all[ready...])
+    }
+
+    /// Why the received data is not a complete snapshot; nil when it is.
+    func damage(bytes: Int) -> String? {
+        guard SnapshotFile.layout(fileBytes: bytes).hasDigest else {
+            return "sha256 checksum not found [bytes: \(bytes)]"
+        }
+        var hash = hash
+        let computed = hash.finish()
+        guard computed == tail else {
+            return "the snapshot was corrupted in transit: expected sha256 \(Hexadecimal.encode(tail)), "
+                + "got \(Hexadecimal.encode(computed))"
+        }
+        return nil
+    }
+}

@@ -1,0 +1,23 @@
+// version and completion: commands about the tool itself.
+
+import CLI
+import EtcdToolSupport
+
+enum ToolCommands {
+    static func version(_ invocation: Invocation) {
+        let name = invocation.root.name
+        let level = invocation.release.shownLevel
+        invocation.console.line("\(name) version: \(CtlVersion.shown(name, invocation.release))")
+        if !invocation.console.isEtcdctl { invocation.console.line("etcdctl level: \(level.release)") }
+        invocation.console.line("API version: \(level.name)")
+    }
+
+    static func completion(_ invocation: Invocation) throws(CtlFailure) {
+        let names = Shell.allCases.map(\.rawValue).joined(separator: ", ")
+        let word = try invocation.onlyWord("completion needs the name of a shell: \(names)")
+        guard let shell = Shell(rawValue: word) else {
+            throw .arguments("no completion for the shell \(GoText.quote(word)), only for \(names)")
+        }
+        invocation.console.out(Completion(root: invocation.root).script(for: shell))
+    }
+}

@@ -1,0 +1,77 @@
+// defrag: rewrites a store or database without its free pages. The new file replaces the old one in one rename.
+
+import CLI
+import CLinux
+import EtcdToolSupport
+import Formats
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import WAL
+
+enum DefragCommand {
+    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let directory = invocation.values.text("data-dir")
+        if CoveyDirectory.isOne(directory) {
+            let source = try CoveyDirectory(directory)
+            let file = source.data.store + "/data.mdb"
+            try report(file, invocation.console) { () throws(CtlFailure) in try rewriteStore(source) }
+        } else {
+            let file = EtcdDirectory.databasePath(directory)
+            guard StoredFile.exists(file) else {
+                throw CtlFailure(
+                    .error, "\(directory) is not a data directory: there is no \(file)",
+                    advice: "Specify the directory that the server uses as --data-dir.")
+            }
+            try report(file, invocation.console) { () throws(CtlFailure) in
+                let database = try ImageFile(file)
+                guard invocation.lock(database) else {
+                    throw CtlFailure(
+                        .error, "a running etcd is using \(file)", advice: "Stop that member, or use `etcdctl defrag`.")
+                }
+                try DatabaseRewrite.run(database)
+            }
+        }
+    }
+
+    private static func report(
+        _ file: String, _ console: UtilConsole, _ body: () throws(CtlFailure) -> Void
+    ) throws(CtlFailure) {
+        let start = Clock.wall()
+        let before = try size(file)
+        console.info("defragmenting", [("path", file), ("current-db-size", shown(before))], json: [("current-db-size-bytes", "\(before)")])
+        try body()
+        let after = try size(file)
+        let microseconds = (Clock.wall() - start) / 1000
+        console.info(
+            "finished defragmenting directory", [("path", file), ("current-db-size", shown(after))],
+            json: [
+                ("current-db-size-bytes-diff", "\(after - before)"), ("current-db-size-bytes", "\(after)"),
+                ("took", "\(Double(microseconds) / 1e6)"),
+            ])
+    }
+
+    private static func size(_ path: String) throws(CtlFailure) -> Int {
+        do throws(SystemError) { return try StoredFile.size(path) } catch { throw CtlFailure(.error, StoredFile.shown(error)) }
+    }
+
+    private static func shown(_ bytes: Int) -> String { ByteSize.format(UInt64(bytes)) }
+
+    // MARK: Covey's store
+
+    private static func rewriteStore(_ source: CoveyDirectory) throws(CtlFailure) {
+        let new = source.data.store + ".defrag"
+        try BuildSite.onDisk { () throws(DiskError) in try FileTree.remove(new) }
+        do throws(StoreError) {
+            try StoreCopy.write(source.data.store, to: new, sums: source.data.storeHasSums)
+        } catch { throw CtlFailure(.error, "\(error)") }
+        try BuildSite.onDisk { () throws(DiskError) in
+            try Disk.rename(new + "/data.mdb", to: source.data.store + "/data.mdb")
+            try Disk.remove(source.data.store + "/lock.mdb")
+            try Disk.syncDirectory(source.data.store)
+            try FileTree.remove(new)
+        }
+    }
+}

@@ -1,0 +1,157 @@
+// export: converts one of our data directories to a snapshot file that every etcd tool can read, or to the data directory of an
+// etcd member that continues as the same member. The source is locked, and unchanged unless the conversion is done in place.
+
+import Compatibility
+import EtcdToolSupport
+import Formats
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+enum ExportCommand {
+    private static let pieceBytes = 1 << 20
+
+    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let path = try invocation.onlyWord("export requires exactly one argument: a Covey data directory")
+        let file = invocation.path("snapshot")
+        let directory = invocation.path("data-dir")
+        let isInPlace = invocation.values.bool("in-place")
+        guard [file != nil, directory != nil, isInPlace].count(where: \.self) == 1 else {
+            throw .arguments("export needs one of --snapshot, --data-dir and --in-place")
+        }
+        if isInPlace { return try exportInPlace(path, invocation) }
+        let source = try CoveyDirectory(path, wal: invocation.path("source-wal-dir"))
+        if let file { try exportSnapshot(source, to: file, invocation.console) }
+        if let directory {
+            try exportDirectory(source, to: directory, wal: invocation.path("wal-dir"), invocation.console)
+        }
+    }
+
+    // MARK: a snapshot file
+
+    private static func exportSnapshot(
+        _ source: CoveyDirectory, to file: String, _ console: UtilConsole
+    ) throws(CtlFailure) {
+        guard !Disk.exists(file) else { throw CtlFailure(.error, "\(file) exists; choose another name, or remove it") }
+        let log = try source.log()
+        let store = try source.store()
+        let applied = StateMachine.appliedIndex(in: store.view())
+        let limit = log.commitIndex(voters: try voters(store))
+        if limit < log.lastIndex {
+            console.warn(
+                "entries at the end of the log are not known to be committed and are left out",
+                json: [("commit-index", "\(limit)"), ("last-index", "\(log.lastIndex)")])
+        }
+        if applied >= limit {
+            try write(store, to: file, withDigest: true)
+        } else {
+            // After a crash, the log has entries that the store lacks. They are applied to a copy of the store.
+            let copy = file + ".store"
+            try BuildSite.onDisk { () throws(DiskError) in
+                try FileTree.remove(copy)
+                try Disk.makeDirectory(copy)
+            }
+            defer { try? FileTree.remove(copy) }  // best effort: the copy is only a temporary file
+            try FileTree.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
+            let entries = try LogReplay.apply(log, upTo: limit, to: copy)
+            console.info("applied entries of the log that the store did not have yet", json: [("entries", "\(entries)")])
+            try write(try CoveyDirectory.open(copy), to: file, withDigest: true)
+        }
+        console.info("exported snapshot", [("path", file)], json: [("index", "\(max(applied, limit))")])
+    }
+
+    private static func voters(_ store: LMDBStore) throws(CtlFailure) -> [MemberID] {
+        var membership = Membership()
+        do { try membership.restore(store.view()) } catch { throw CtlFailure(.error, "\(store.path): \(error)") }
+        return membership.voters.map(\.id)
+    }
+
+    private static func write(_ store: LMDBStore, to path: String, withDigest: Bool) throws(CtlFailure) {
+        do {
+            let image = try store.snapshot()
+            var target = try NewFile(path, temporaryPath: path + ".part")
+            while let piece = image.next(pieceBytes) {
+                // The digest follows the image, and is dropped unless `withDigest` is set.
+                let over = max(0, image.imageBytes - (image.fileBytes - image.remainingBytes - piece.count))
+                try target.append(withDigest ? piece : Bytes(piece.prefix(over)))
+            }
+            try target.finish()
+        } catch let error as SystemError {
+            throw CtlFailure(.error, StoredFile.shown(error))
+        } catch { throw CtlFailure(.error, "\(error)") }
+    }
+
+    // MARK: a data directory
+
+    static func exportDirectory(
+        _ source: CoveyDirectory, to directory: String, wal: String?, _ console: UtilConsole
+    ) throws(CtlFailure) {
+        let member = try StoppedMember(source)
+        let site = try BuildSite(directory, wal: wal, isOurs: false)
+        // When etcd starts, it applies the entries that the database lacks.
+        try write(member.store, to: site.data.snap.path + "/db", withDigest: false)
+        try member.log.copy(wal: site.data.wal, snap: site.data.snap)
+        try site.finish()
+        member.tell("exported data directory", [("data-dir", site.directory)], console)
+    }
+
+    /// Converts the directory back to etcd's format and keeps the old data. The command is idempotent, so it can run before each start of
+    /// etcd.
+    private static func exportInPlace(_ path: String, _ invocation: UtilInvocation) throws(CtlFailure) {
+        guard invocation.path("wal-dir") == nil else {
+            throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
+        }
+        let wal = invocation.path("source-wal-dir")
+        guard CoveyDirectory.isOne(path) || !Disk.exists(EtcdDirectory.databasePath(path)) else {
+            try InPlaceImport.settle(DataDirectory(path, wal: wal))
+            return invocation.console.info("the data directory is already etcd's", [("data-dir", path)])
+        }
+        let source = try CoveyDirectory(path, wal: wal)
+        let site = try InPlaceSite(source.data, .toEtcd, lock: source.lock)
+        let member = try StoppedMember(source)
+        try site.keep()
+        try write(member.store, to: EtcdDirectory.databasePath(path), withDigest: false)
+        let kept = try site.finish()
+        member.tell(
+            "converted the data directory to etcd's format; the old data is kept", [("data-dir", path), ("kept", kept)], invocation.console)
+    }
+}
+
+/// A stopped Covey member whose data has been checked to be usable by etcd.
+private struct StoppedMember {
+    let log: StoredLog
+    let store: LMDBStore
+    private let applied: LogIndex
+    /// The cluster's version. Members of an older release would refuse to start.
+    private let version: ClusterVersion
+
+    init(_ source: CoveyDirectory) throws(CtlFailure) {
+        guard !Disk.exists(source.data.silenceFile) else {
+            throw CtlFailure(
+                .error,
+                "the member in \(source.data.root) has lost entries that it had acknowledged, and does not vote until it has them again",
+                advice: "etcd would let it vote. Run the member with Covey until it has caught up, then export it.")
+        }
+        log = try source.log()
+        store = try source.store()
+        applied = StateMachine.appliedIndex(in: store.view())
+        guard applied >= log.snapshotIndex else {
+            throw CtlFailure(
+                .error, "the store is at entry \(applied), before the snapshot at \(log.snapshotIndex)",
+                advice: "A received snapshot is not installed yet. Start the member once, stop it, and try again.")
+        }
+        version = try LogReplay.membership(log, at: log.lastIndex).version ?? ClusterVersion(3, 4)
+    }
+
+    func tell(_ message: String, _ fields: [(String, String)], _ console: UtilConsole) {
+        console.info(
+            message,
+            fields + [
+                ("member-id", "\(log.identity.member)"), ("cluster-id", "\(log.identity.cluster)"),
+                ("needs-etcd-of-at-least", "\(version.release)"),
+            ], json: [("database-index", "\(applied)"), ("last-index", "\(log.lastIndex)")])
+    }
+}

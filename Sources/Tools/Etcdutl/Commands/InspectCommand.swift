@@ -1,0 +1,151 @@
+// inspect: shows what data a member has, from its files alone, even while its server runs. Disaster recovery uses this to find the
+// surviving member with the most data, and any entries that exist on only one member.
+
+import EtcdToolSupport
+import Formats
+import Glibc
+import LMDB
+import MVCC
+import Primitives
+import Recovery
+import StateMachine
+import Telemetry
+import WAL
+
+enum InspectCommand {
+    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let path = try invocation.onlyWord("inspect requires exactly one argument: a data directory")
+        let style = try invocation.style()
+        guard style.format == .simple || style.format == .json else { throw Reply.unsupported(style.format) }
+        let wal = invocation.path("wal-dir")
+        var remains =
+            CoveyDirectory.isOne(path) ? try ours(DataDirectory(path, wal: wal)) : try etcds(DataDirectory(path, wal: wal))
+        if let file = invocation.path("promise-file") { remains.remember(file) }
+        if style.format == .json { return invocation.console.line(remains.json.text()) }
+        for line in remains.lines { invocation.console.line(line) }
+    }
+
+    // MARK: Reading the member's state
+
+    private static func ours(_ data: DataDirectory) throws(CtlFailure) -> Remains {
+        let log = try log(data)
+        let store = try CoveyDirectory.open(data.store)
+        let view = store.view()
+        var membership = Membership()
+        do { try membership.restore(view) } catch { throw CtlFailure(.error, "\(data.store): \(error)") }
+        var remains = Remains(
+            log, engine: "covey", applied: StateMachine.appliedIndex(in: view), revision: StoredRevision.newest(in: view), membership)
+        for line in NoteFile(data.neighboursFile).read() where line.count == 5 {
+            if line[0] == remains.member.rawValue {
+                remains.led = line[1]
+            } else {
+                remains.acknowledged.append(Remains.Acknowledged(MemberID(line[0]), line[1...]))
+            }
+        }
+        remains.isDamaged = Disk.exists(data.damageFile) || !store.damage.isEmpty
+        remains.isSilent = Disk.exists(data.silenceFile)
+        remains.measure(data.store + "/data.mdb", data)
+        return remains
+    }
+
+    private static func etcds(_ data: DataDirectory) throws(CtlFailure) -> Remains {
+        let path = EtcdDirectory.databasePath(data.root)
+        guard Disk.exists(path) else {
+            throw CtlFailure(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
+        }
+        let log = try log(data)
+        let isFree = try ImageFile(path).lock()
+        // If a running etcd has locked the database, the member's position is taken from the log alone.
+        let facts = isFree ? try facts(data) : nil
+        let applied = facts?.consistentIndex ?? log.state.commit
+        var remains = Remains(
+            log, engine: "etcd", applied: applied, revision: facts?.revision,
+            try LogReplay.membership(log, at: max(applied, log.snapshotIndex)))
+        remains.measure(path, data)
+        return remains
+    }
+
+    private static func facts(_ data: DataDirectory) throws(CtlFailure) -> ImageFacts {
+        let directory = try EtcdDirectory(data.root, wal: data.wal)
+        var facts = directory.facts
+        do throws(BoltDamage) {
+            let image = try directory.database.image()
+            if let bucket = try image.bucket(StoreTable.key.bucketName) {
+                try image.forEach(bucket) { key, value in facts.note(.key, key, value) }
+            }
+        } catch { throw CtlFailure(.error, "\(directory.database.path): \(error)") }
+        return facts
+    }
+
+    private static let attempts = 5
+
+    /// Retries, because a running server may be appending to the log and removing old segments.
+    private static func log(_ data: DataDirectory) throws(CtlFailure) -> StoredLog {
+        for _ in 1..<attempts {
+            if let log = try? StoredLog(wal: data.wal, snap: data.snap) { return log }  // the last attempt reports the error
+            usleep(100_000)
+        }
+        return try StoredLog(wal: data.wal, snap: data.snap)
+    }
+}
+
+extension Remains {
+    fileprivate init(_ log: StoredLog, engine: String, applied: LogIndex, revision: Int64?, _ membership: Membership) {
+        let last = log.recovered.entries.last
+        self.init(
+            engine: engine, member: log.identity.member, cluster: log.identity.cluster, term: log.state.term, vote: log.state.vote,
+            commit: max(log.state.commit, applied),
+            end: End(term: last?.term ?? log.snapshot?.term ?? 0, index: log.lastIndex), applied: applied, revision: revision,
+            members: membership.members.map {
+                Member(id: $0.id, name: $0.name, peerURLs: $0.peerURLs, isLearner: $0.isLearner)
+            })
+    }
+
+    /// Reads the member's ack watermark. It is stored outside the data directory, so that restoring an older copy of the data does not roll
+    /// it back.
+    fileprivate mutating func remember(_ file: String) {
+        guard let line = NoteFile(file).read().first, line.count == 6, line[0] == cluster.rawValue, line[1] == member.rawValue else {
+            return
+        }
+        let own = Acknowledged(member, line[2...])
+        guard own.end > end || own.term > term else { return }
+        acknowledged.append(own)
+        isSilent = true
+    }
+
+    fileprivate mutating func measure(_ database: String, _ data: DataDirectory) {
+        func status(_ path: String) -> stat {
+            var status = stat()
+            // A file that has just been deleted takes up no space.
+            return unsafe stat(path, &status) == 0 ? status : stat()
+        }
+        changed = Int64(status(database).st_mtim.tv_sec)
+        // A directory that cannot be read counts as empty.
+        let logs = ((try? Disk.names(in: data.wal)) ?? []).map { data.wal + "/" + $0 }
+        bytes = ([database] + logs).reduce(0) { $0 + UInt64(status($1).st_blocks) * 512 }
+    }
+
+    fileprivate var lines: [String] {
+        var all = [
+            "member \(member) of cluster \(cluster), data of \(engine)",
+            "log: ends at \(end), committed up to entry \(max(commit, applied)) at least",
+            "store: applied up to entry \(applied)"
+                + (revision.map { ", revision \($0)" } ?? ", revision unknown while etcd is running")
+                + ", last written \(LogTime.text(UInt64(changed) * 1_000_000_000).prefix(19))Z",
+        ]
+        all += members.map { "\($0.isLearner ? "learner" : "voter") \($0.id) \($0.name) \($0.peerURLs.joined(separator: ","))" }
+        all += acknowledged.filter { $0.end > end }.map { "member \($0.member) had acknowledged \($0.end), which this data lacks" }
+        if isDamaged { all.append("the store is damaged and has not been repaired: see covey util verify") }
+        if isSilent { all.append("this data is older than what its member had acknowledged: it does not vote") }
+        return all
+    }
+}
+
+extension Remains.Acknowledged {
+    /// `numbers` are in their stored order: term, vote, entry index, entry term.
+    fileprivate init(_ member: MemberID, _ numbers: ArraySlice<UInt64>) {
+        let numbers = Array(numbers)
+        self.init(
+            member: member, term: numbers[0], vote: MemberID(numbers[1]), end: Remains.End(term: numbers[3], index: numbers[2]))
+    }
+}

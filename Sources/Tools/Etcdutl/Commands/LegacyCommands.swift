@@ -1,0 +1,18 @@
+// An obsolete etcdutl command. It only prints what to use instead.
+
+import EtcdToolSupport
+import Primitives
+import WAL
+
+enum LegacyCommands {
+    /// This command copied a directory and gave it a new identity, for clusters with keys of the v2 API.
+    static func backup(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let directory = invocation.values.text("data-dir")
+        let isOurs = CoveyDirectory.isOne(directory)
+        throw CtlFailure(
+            .error, "backup is not supported: it was for the keys of etcd's v2 API",
+            advice: isOurs
+                ? "Use `covey util export \(directory) --snapshot FILE`, and `covey util snapshot restore FILE`."
+                : "Use `snapshot save`, or restore \(EtcdDirectory.databasePath(directory)) with --skip-hash-check.")
+    }
+}

@@ -1,0 +1,172 @@
+// snapshot restore: turns a snapshot file into the data directory of a member of a new cluster. All members restore from the same
+// file with the same flags, so that they compute the same ids and begin with the same log. The data of an old member can take the
+// place of the file: see `RestoredMember`.
+//
+// The store gets the keys, leases, users and alarms of the snapshot, and the members of the new cluster. The log contains the first
+// entries of a new cluster and marks them as covered by a snapshot, so that a member that falls behind receives the whole state.
+
+import CLI
+import Compatibility
+import EtcdToolSupport
+import Formats
+import LMDB
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+enum RestoreCommand {
+    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let target = invocation.path("data-dir") ?? invocation.values.text("name") + ".etcd"
+        guard invocation.values.option("for-etcd") != nil, invocation.values.bool("for-etcd") else {
+            return try restore(invocation, to: target, wal: invocation.path("wal-dir"))
+        }
+        // First a directory for Covey is restored, and then converted for etcd.
+        let ours = target + ".ours"
+        // Removes the remains of an interrupted attempt. A directory in use is refused.
+        if CoveyDirectory.isOne(ours) { try remove(ours) }
+        try restore(invocation, to: ours, wal: nil)
+        try ExportCommand.exportDirectory(try CoveyDirectory(ours), to: target, wal: invocation.path("wal-dir"), invocation.console)
+        try remove(ours)
+    }
+
+    private static func remove(_ directory: String) throws(CtlFailure) {
+        _ = try CoveyDirectory(unexamined: directory)
+        try BuildSite.onDisk { () throws(DiskError) in try FileTree.remove(directory) }
+    }
+
+    private static func restore(_ invocation: UtilInvocation, to target: String, wal: String?) throws(CtlFailure) {
+        let path = try invocation.onlyWord("snapshot restore requires exactly one argument")
+        let values = invocation.values
+        let bump = values.unsigned("bump-revision")
+        guard (bump > 0) == values.bool("mark-compacted") else { throw .arguments("--mark-compacted required if --bump-revision > 0") }
+        let name = values.text("name")
+        let (cluster, advertised): (InitialCluster, [MemberURL])
+        do throws(URLError) {
+            advertised = try URLList.parse(values.text("initial-advertise-peer-urls"))
+            cluster = try InitialCluster.parse(values.text("initial-cluster"))
+        } catch { throw CtlFailure(.error, error.description) }
+        try AdvertisedURLs.check(advertised, against: cluster, name: name)
+        let founders = FoundingMembers(
+            token: values.text("initial-cluster-token"),
+            members: cluster.members.map { ($0.name, $0.urls.map(\.description)) })
+        guard let own = founders.member(named: name) else { unreachable("checked: \(name) is of the cluster") }
+
+        let site = try BuildSite(target, wal: wal)
+        let fields = [
+            ("path", path), ("wal-dir", site.walDirectory), ("data-dir", site.directory),
+            ("snap-dir", site.directory + "/member/snap"),
+        ]
+        invocation.console.info("restoring snapshot", fields)
+        let founding = Founding(founders: founders, bump: bump)
+        // etcdutl accepts only files.
+        if Disk.isDirectory(path) && !invocation.console.isEtcdutl {
+            try RestoredMember.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
+        } else {
+            let file = try ImageFile(path)
+            try check(file, skipsHash: values.bool("skip-hash-check"), invocation.console)
+            try fillStore(site, file, founding, invocation.console)
+        }
+        for member in founders.members {
+            invocation.console.info(
+                "added member",
+                [
+                    ("cluster-id", "\(founders.cluster)"), ("local-member-id", "0"), ("added-peer-id", "\(member.id)"),
+                ], json: [("added-peer-peer-urls", UtilConsole.list(member.peerURLs))])
+        }
+        try writeLog(site, own, founders, founding.index)
+        try site.finish()
+        invocation.console.info("restored snapshot", fields)
+    }
+
+    /// The digest shows whether a snapshot is intact. Without it, every page is checked.
+    private static func check(_ file: ImageFile, skipsHash: Bool, _ console: UtilConsole) throws(CtlFailure) {
+        guard !skipsHash else {
+            do throws(BoltDamage) { try file.image().check() } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+            return
+        }
+        let digest: ImageFile.Digest
+        do throws(BoltDamage) { digest = try file.digest() } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+        switch digest {
+        case .good: return
+        case .absent:
+            throw CtlFailure(
+                .error, "snapshot missing hash but --skip-hash-check=false",
+                advice: "\(file.path) is a database file, or a snapshot that was cut off: it has \(file.fileBytes) bytes, "
+                    + "which is not a multiple of 512 plus 32. Use another copy; "
+                    + "only a database copied from a data directory legitimately has no hash.")
+        case .bad(let expected, let found):
+            let shown = { (digest: Bytes) in
+                console.isEtcdutl
+                    ? "[\(digest.map { "\($0)" }.joined(separator: " "))]" : Hexadecimal.encode(digest)
+            }
+            throw CtlFailure(
+                .error, "expected sha256 \(shown(expected)), got \(shown(found))",
+                advice: "\(file.path) was changed after it was saved. Use another copy or backup.")
+        }
+    }
+
+    private static func fillStore(
+        _ site: BuildSite, _ file: ImageFile, _ founding: Founding, _ console: UtilConsole
+    ) throws(CtlFailure) {
+        var facts = ImageFacts()
+        var tooFar = false
+        var check = RecordCheck()
+        do throws(ImageLoadError) {
+            try ImageLoad.load(
+                file.path, into: site.data.store, leavingOut: [.members, .membersRemoved],
+                check: { table, key, value in
+                    facts.note(table, key, value)
+                    return check.wrong(table, key, value)
+                },
+                adding: { load throws(StoreError) in
+                    if let version = loweredVersion(facts) {
+                        try load.put(.cluster, Bytes("clusterVersion".utf8), Bytes(version.description.utf8))
+                        console.info(
+                            "lowered the cluster version to this server's",
+                            [("from", facts.clusterVersion ?? ""), ("to", "\(version)")])
+                    }
+                    guard let records = founding.records(after: facts.revision) else {
+                        tooFar = true
+                        return
+                    }
+                    for record in records { try load.put(record.table, record.key, record.value, append: record.isLast) }
+                })
+        } catch { throw CtlFailure(.error, "\(error)") }
+        if tooFar { throw founding.tooFar }
+    }
+
+    /// Lowers a newer cluster version to the newest supported one. Apart from the version, such a snapshot contains nothing that this
+    /// server cannot read.
+    private static func loweredVersion(_ facts: ImageFacts) -> ClusterVersion? {
+        guard let text = facts.clusterVersion, let version = ClusterVersion(text),
+            version.release > Level.newest.version
+        else { return nil }
+        return Level.newest.version
+    }
+
+    private static func writeLog(
+        _ site: BuildSite, _ own: MemberRecord, _ founders: FoundingMembers, _ index: LogIndex
+    ) throws(CtlFailure) {
+        let entries = founders.entries.enumerated().map {
+            LogEntry(term: 1, index: LogIndex($0.offset + 1), kind: 1, data: $0.element)
+        }
+        let confState = founders.confState.encoded()
+        let segment = WALEncoder.opening(
+            LogIdentity(member: own.id, cluster: founders.cluster), entries,
+            LogState(term: 1, vote: founders.members[0].id, commit: index),
+            snapshot: LogSnapshot(index: index, term: 1, confState: confState))
+        var anonymous: [MemberRecord] = []
+        for var member in founders.members {
+            // A member publishes its name when it starts.
+            member.name = ""
+            anonymous.append(member)
+        }
+        let document = Membership(members: anonymous, removed: [], version: nil).snapshotDocument
+        do throws(LogError) {
+            // The file must be synced before the log refers to it.
+            try site.data.snap.save(SnapFile(data: document, index: index, term: 1, confState: confState))
+            try DiskLog.create(site.data.wal, firstSegment: segment)
+        } catch { throw CtlFailure(.error, "\(error)") }
+    }
+}

@@ -1,0 +1,46 @@
+// One invocation of `covey util`: its parsed arguments, the emulated release and the console.
+
+import CLI
+import EtcdToolSupport
+import Glibc
+import Linux
+
+struct UtilInvocation {
+    let parsed: ParsedCommand
+    let root: Command
+    let release: ToolRelease
+    let console: UtilConsole
+
+    var words: [String] { parsed.words }
+    var values: OptionValues { parsed.values }
+
+    /// Returns the only argument, or throws if there is not exactly one.
+    func onlyWord(_ refusal: String) throws(CtlFailure) -> String {
+        guard words.count == 1 else { throw .arguments(refusal) }
+        return words[0]
+    }
+
+    func style() throws(CtlFailure) -> OutputStyle {
+        guard let format = OutputFormat(rawValue: values.text("write-out")) else {
+            throw CtlFailure(.badFeature, "unsupported output format")
+        }
+        return OutputStyle(format, level: release.shownLevel)
+    }
+
+    /// Keeps etcd from opening a database. False when etcd still has it open after the timeout; 0 waits for ever.
+    func lock(_ database: ImageFile) -> Bool {
+        let timeout = values.duration("timeout")
+        let end = Clock.monotonic() + UInt64(max(0, timeout))
+        while !database.lock() {
+            guard values.isSet("timeout"), timeout == 0 || Clock.monotonic() < end else { return false }
+            usleep(50_000)
+        }
+        return true
+    }
+
+    /// The path in an option; nil when it is not set.
+    func path(_ option: String) -> String? {
+        let text = values.text(option)
+        return text.isEmpty ? nil : text
+    }
+}

@@ -1,0 +1,139 @@
+// verify: checks everything that can be checked without a server, in a snapshot file or in a data directory of ours or etcd's. It
+// prints a line for each part that is good, and ends with exit code 1 at the first damage.
+
+import EtcdToolSupport
+import Formats
+import LMDB
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+enum VerifyCommand {
+    static func run(_ invocation: UtilInvocation) throws(CtlFailure) {
+        let path = try invocation.onlyWord("verify requires exactly one argument: a snapshot file or a data directory")
+        let console = invocation.console
+        if CoveyDirectory.isOne(path) {
+            try verifyOurs(path, wal: invocation.path("wal-dir"), console)
+        } else if StoredFile.exists(EtcdDirectory.databasePath(path)) {
+            try verifyEtcds(path, wal: invocation.path("wal-dir"), console)
+        } else if Disk.isDirectory(path) {
+            throw CtlFailure(
+                .error, "\(path) is not a data directory of Covey or etcd",
+                advice: "Specify the directory that the server uses as --data-dir.")
+        } else {
+            try verifyFile(path, console)
+        }
+    }
+
+    // MARK: a file
+
+    private static func verifyFile(_ path: String, _ console: UtilConsole) throws(CtlFailure) {
+        let file = try ImageFile(path)
+        do throws(BoltDamage) {
+            switch try file.digest() {
+            case .good: console.line("\(path): the SHA-256 at its end is correct")
+            case .absent: console.line("\(path): has no SHA-256 at its end; it is a database file or a truncated snapshot")
+            case .bad(let expected, let found):
+                throw BoltDamage(
+                    "its SHA-256 is \(Hexadecimal.encode(found)), the one at its end \(Hexadecimal.encode(expected))")
+            }
+        } catch { throw CtlFailure(.error, "\(path): \(error)") }
+        try verifyImage(file, console)
+    }
+
+    private static func verifyImage(_ file: ImageFile, _ console: UtilConsole) throws(CtlFailure) {
+        do throws(BoltDamage) {
+            let image = try file.image()
+            try image.check()
+            var facts = ImageFacts()
+            var records = 0
+            var keyRecords = 0
+            var check = RecordCheck()
+            for table in StoreTable.allCases {
+                guard let bucket = try image.bucket(table.bucketName) else {
+                    throw BoltDamage("it has no bucket \(table.bucketName), so it is not a database of etcd")
+                }
+                try image.forEach(bucket) { key, value throws(BoltDamage) in
+                    if let wrong = check.wrong(table, key, value) { throw BoltDamage(wrong) }
+                    facts.note(table, key, value)
+                    records += 1
+                    if table == .key { keyRecords += 1 }
+                }
+            }
+            console.line(
+                "\(file.path): \(image.meta.highWater) pages of \(image.meta.pageBytes) bytes are valid; "
+                    + "\(records) records, \(keyRecords) of them revisions, the newest \(facts.revision)")
+        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+    }
+
+    // MARK: directories
+
+    private static func verifyOurs(_ path: String, wal: String?, _ console: UtilConsole) throws(CtlFailure) {
+        let directory = try CoveyDirectory(unexamined: path, wal: wal)
+        let log = try directory.log()
+        try verify(log, console)
+        let findings = try directory.requireIntactStore()
+        if findings.hasSums {
+            console.line("\(directory.data.store): all checksums are correct")
+        } else {
+            console.line("\(directory.data.store): its records have no checksums yet; covey finalize adds them")
+        }
+        let store = try directory.store()
+        let view = store.view()
+        var records = 0
+        var wrong: String?
+        var check = RecordCheck()
+        for table in StoreTable.allCases {
+            view.scan(table, from: [], to: nil) { key, value in
+                wrong = check.wrong(table, key, value)
+                records += 1
+                return wrong == nil
+            }
+            if let wrong { throw CtlFailure(.error, "\(store.path): \(wrong)") }
+        }
+        // Load the store as a starting server does: build the key index and decode every table.
+        let state = try LogReplay.machine(store, log.identity)
+        let applied = state.appliedIndex
+        console.line(
+            "\(store.path): \(records) records are valid; revision \(state.kv.currentRevision), \(state.kv.keyCount) keys, "
+                + "\(state.membership.members.count) members, entry \(applied)")
+        state.kv.endTurn()
+        try checkFit(applied, log, store.path, [log.snap.imagePath(log.snapshotIndex), directory.data.receivedStore])
+    }
+
+    private static func verifyEtcds(_ path: String, wal: String?, _ console: UtilConsole) throws(CtlFailure) {
+        let directory = try EtcdDirectory(path, wal: wal)
+        try verify(directory.log, console)
+        try verifyImage(directory.database, console)
+        let membership = try LogReplay.membership(directory.log, at: directory.consistentIndex)
+        console.line(
+            "\(path): the database is at entry \(directory.consistentIndex) with \(membership.members.count) members")
+    }
+
+    private static func verify(_ log: StoredLog, _ console: UtilConsole) throws(CtlFailure) {
+        if let damage = log.broken.first { throw CtlFailure(.error, "\(damage)") }
+        let (segments, records, isTorn) = try log.checkAll()
+        console.line(
+            "\(log.wal): \(segments) segments with \(records) records are valid: \(log.identity), term "
+                + "\(log.state.term), committed \(log.state.commit), last entry \(log.lastIndex)")
+        if isTorn { console.line("\(log.wal): the last write was cut off by a crash; the next start removes it") }
+        if let snapshot = log.snapshot { console.line("\(log.snap.path)/\(snapshot.name): is valid") }
+    }
+
+    private static func checkFit(
+        _ applied: LogIndex, _ log: StoredLog, _ store: String, _ received: [String]
+    ) throws(CtlFailure) {
+        guard applied <= log.lastIndex else {
+            throw CtlFailure(
+                .error, "\(store) is at entry \(applied), the log ends at \(log.lastIndex): a part of the log is lost",
+                advice: "Replace the member from a healthy one, or restore a backup.")
+        }
+        guard applied >= log.snapshotIndex || received.contains(where: { Disk.exists($0) }) else {
+            throw CtlFailure(
+                .error,
+                "\(store) is at entry \(applied), before the snapshot at \(log.snapshotIndex): "
+                    + "it was replaced or rolled back", advice: "Replace the member from a healthy one, or restore a backup.")
+        }
+    }
+}

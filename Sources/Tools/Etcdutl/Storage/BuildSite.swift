@@ -1,0 +1,159 @@
+// Builds a data directory under a temporary name, and renames it only when all its contents are durable, so that a server can never start
+// from a half-built directory.
+//
+//     DIR does not exist        built in DIR.part, renamed to DIR
+//     DIR exists and is empty   (it may be a mount point) built in DIR/.part/member, renamed to DIR/member
+//
+// A separate WAL directory is built in WAL.part and renamed first. A crash between the two renames leaves a WAL without a data directory,
+// from which no server starts. The next attempt removes the leftovers of an interrupted one.
+
+import EtcdToolSupport
+import Glibc
+import Linux
+import Primitives
+import WAL
+
+final class BuildSite {
+    /// The directory under construction, including `data.wal`.
+    let data: DataDirectory
+    /// The final path of the directory.
+    let directory: String
+    let walDirectory: String
+    private let part: String
+    private let isInside: Bool
+    private let walPart: String?
+    /// Held until this object is released, so that no other process builds the same directory.
+    private var lock: DirectoryLock?
+    /// Whether `deinit` may delete `part`. False until the path has been checked, because `deinit` also runs if the initialiser throws, and
+    /// false again after the final rename.
+    private var removesPart = false
+
+    private static let partName = ".part"
+    private static let ownNames: Set<String> = ["member"]
+    private static let ownMemberNames: Set<String> = [
+        "wal", "wal.tmp", "snap", "store", "store.tmp", "covey.json", "covey.json.tmp", "lock",
+    ]
+
+    /// `isOurs`: build a directory for Covey, not for etcd.
+    init(_ directory: String, wal: String?, isOurs: Bool = true) throws(CtlFailure) {
+        let directory = BuildSite.trimmed(directory)
+        self.directory = directory
+        walDirectory = wal.map(BuildSite.trimmed) ?? directory + "/member/wal"
+        isInside = Disk.exists(directory)
+        guard !isInside || BuildSite.isEmpty(directory) else {
+            throw CtlFailure(.error, "data-dir \(quoted(directory)) not empty or could not be read")
+        }
+        let isWalInside = walDirectory.hasPrefix(directory + "/")
+        guard isWalInside || !Disk.exists(walDirectory) else { throw CtlFailure(.error, "wal-dir \(quoted(walDirectory)) exists") }
+        part = isInside ? directory + "/" + BuildSite.partName : directory + ".part"
+        let isDefault = walDirectory == directory + "/member/wal"
+        if isInside && isWalInside && !isDefault {
+            // In this case only `member` is renamed.
+            walPart = walDirectory + ".part"
+            data = DataDirectory(part, wal: walPart)
+        } else if isWalInside {
+            walPart = nil
+            data = DataDirectory(part, wal: part + walDirectory.dropFirst(directory.count))
+        } else {
+            walPart = walDirectory + ".part"
+            data = DataDirectory(part, wal: walPart)
+        }
+        try removeLeftovers()
+        removesPart = true
+        lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try data.prepare() }
+        try BuildSite.onDisk { () throws(DiskError) in
+            if !isOurs {
+                // The open descriptor keeps the lock.
+                try Disk.remove(data.formatFile)
+                try Disk.remove(data.lockFile)
+            }
+            try BuildSite.makeParents(of: data.wal)
+        }
+    }
+
+    /// Deletes an unfinished directory.
+    deinit {
+        guard removesPart else { return }
+        // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
+        try? FileTree.remove(part)
+        if let walPart { try? FileTree.remove(walPart) }
+    }
+
+    /// The files in the directory must already be synced.
+    func finish() throws(CtlFailure) {
+        try BuildSite.onDisk { () throws(DiskError) in
+            try Disk.syncDirectory(data.member)
+            try Disk.syncDirectory(part)
+            if let walPart {
+                try Disk.rename(walPart, to: walDirectory)
+                try Disk.syncDirectory(Disk.parent(of: walDirectory))
+            }
+            if isInside {
+                try Disk.rename(data.member, to: directory + "/member")
+                removesPart = false
+                try FileTree.remove(part)
+                try Disk.syncDirectory(directory)
+            } else {
+                try Disk.rename(part, to: directory)
+                removesPart = false
+                try Disk.syncDirectory(Disk.parent(of: directory))
+            }
+        }
+    }
+
+    // MARK: Leftovers of earlier attempts
+
+    /// Removes the files of an interrupted attempt, but only if all their names are expected and the directory is not locked.
+    private func removeLeftovers() throws(CtlFailure) {
+        guard Disk.exists(part) else { return }
+        let names = BuildSite.names(part) ?? ["?"]
+        let memberNames = names.contains("member") ? BuildSite.names(part + "/member") ?? ["?"] : []
+        guard BuildSite.ownNames.isSuperset(of: names), BuildSite.ownMemberNames.isSuperset(of: memberNames) else {
+            throw CtlFailure(
+                .error, "\(quoted(part)) exists and was not left by an interrupted restore",
+                advice: "Move it away, or choose another data directory.")
+        }
+        if memberNames.contains("lock") {
+            lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(part + "/member/lock") }
+        }
+        try BuildSite.onDisk { () throws(DiskError) in
+            try FileTree.remove(part)
+            if let walPart { try FileTree.remove(walPart) }
+        }
+        lock = nil
+    }
+
+    private static func isEmpty(_ directory: String) -> Bool {
+        guard let names = names(directory) else { return false }
+        return names.allSatisfy { $0 == partName }
+    }
+
+    /// Nil when the directory cannot be read.
+    private static func names(_ directory: String) -> [String]? {
+        // Callers treat every error as "not usable".
+        try? Disk.names(in: directory)
+    }
+
+    private static func makeParents(of path: String) throws(DiskError) {
+        let parent = Disk.parent(of: path)
+        guard parent != path, parent != ".", !Disk.exists(parent) else { return }
+        try makeParents(of: parent)
+        try Disk.makeDirectory(parent)
+    }
+
+    private static func trimmed(_ path: String) -> String {
+        var path = path
+        while path.count > 1 && path.hasSuffix("/") { path.removeLast() }
+        return path
+    }
+
+    static func onDisk<Result>(_ body: () throws(DiskError) -> Result) throws(CtlFailure) -> Result {
+        do { return try body() } catch { throw CtlFailure(.error, "\(error)") }
+    }
+
+    static func onDirectory<Result>(_ body: () throws(DataDirectoryError) -> Result) throws(CtlFailure) -> Result {
+        do { return try body() } catch { throw CtlFailure(.error, "\(error)") }
+    }
+}
+
+func quoted(_ text: String) -> String { "\"\(text)\"" }

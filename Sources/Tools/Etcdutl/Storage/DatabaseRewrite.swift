@@ -1,0 +1,71 @@
+// Rewrites the database of an etcd member without free pages, and with another storage version if wanted. The new file replaces the
+// old one in one rename; the caller holds the lock of the old one.
+
+import EtcdToolSupport
+import Formats
+import Linux
+import MVCC
+import Primitives
+
+enum DatabaseRewrite {
+    /// What to do with the storage version in the table `meta`.
+    enum StorageVersion {
+        case asItIs
+        /// Nil to remove the version, for releases before 3.6.
+        case changed(to: String?)
+    }
+
+    private static let versionKey = Bytes("storageVersion".utf8)
+
+    static func run(_ file: ImageFile, _ version: StorageVersion = .asItIs) throws(CtlFailure) {
+        do {
+            let image = try file.image()
+            try image.check()
+            let buckets = try image.buckets().map { (String(decoding: $0.name, as: UTF8.self), $0.bucket) }
+            var plan = BoltPlan(pageBytes: image.meta.pageBytes)
+            for (name, bucket) in buckets {
+                plan.open(name)
+                try forEach(image, name, bucket, version) { plan.add(keyBytes: $0.byteCount, valueBytes: $1.byteCount) }
+            }
+            var writer = BoltImageWriter(plan.finish(), transaction: image.meta.transaction + 1)
+            var target = try NewFile(file.path, temporaryPath: file.path + ".defrag")
+            for (name, bucket) in buckets {
+                writer.open(name)
+                var failure: SystemError?
+                try forEach(image, name, bucket, version) { key, value in
+                    guard failure == nil else { return }
+                    writer.add(key, value)
+                    guard writer.output.count >= 1 << 20 else { return }
+                    do throws(SystemError) { try target.append(writer.output) } catch { failure = error }
+                    writer.output.removeAll(keepingCapacity: true)
+                }
+                if let failure { throw failure }
+            }
+            writer.finish()
+            try target.append(writer.output)
+            try target.finish()
+        } catch let error as SystemError {
+            throw CtlFailure(.error, StoredFile.shown(error))
+        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+    }
+
+    /// Visits the pairs of a bucket with their new values, in the order of the keys.
+    private static func forEach(
+        _ image: BoltImage, _ name: String, _ bucket: BoltBucket, _ version: StorageVersion, _ body: (RawSpan, RawSpan) -> Void
+    ) throws(BoltDamage) {
+        guard case .changed(let new) = version, name == StoreTable.meta.bucketName else {
+            return try image.forEach(bucket) { key, value in body(key, value) }
+        }
+        var rest = new.map { Bytes($0.utf8) }
+        func addVersion() {
+            if let value = rest { body(versionKey.rawSpan, value.rawSpan) }
+            rest = nil
+        }
+        try image.forEach(bucket) { key, value in
+            let order = key.compare(versionKey.rawSpan)
+            if order >= 0 { addVersion() }
+            if order != 0 { body(key, value) }
+        }
+        addVersion()
+    }
+}

@@ -1,0 +1,102 @@
+// Opens the data directory of an etcd member for reading. It checks that the database is intact, and that database, snapshot and
+// log belong together.
+
+import CLI
+import Compatibility
+import EtcdToolSupport
+import Formats
+import Linux
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+struct EtcdDirectory {
+    let path: String
+    let log: StoredLog
+    /// Locked as long as this value exists.
+    let database: ImageFile
+    let facts: ImageFacts
+
+    /// The database contains the log up to this entry.
+    var consistentIndex: LogIndex { facts.consistentIndex ?? 0 }
+
+    static func databasePath(_ directory: String) -> String { DataDirectory(directory).snap.path + "/db" }
+
+    init(_ path: String, wal: String?) throws(CtlFailure) {
+        self.path = path
+        let data = DataDirectory(path, wal: wal)
+        if Disk.exists(data.formatFile) {
+            throw CtlFailure(.error, "\(path) is already a data directory of Covey")
+        }
+        let current = try EtcdDirectory.locked(EtcdDirectory.databasePath(path), in: path)
+        log = try StoredLog(wal: data.wal, snap: data.snap)
+        let (database, facts) = try EtcdDirectory.choose(current, log)
+        self.database = database
+        self.facts = facts
+        try checkFit()
+    }
+
+    private static func locked(_ path: String, in directory: String) throws(CtlFailure) -> ImageFile {
+        guard Disk.exists(path) else {
+            throw CtlFailure(
+                .error, "\(directory) is not a data directory of etcd: there is no \(path)",
+                advice: "Specify the directory that etcd uses as --data-dir.")
+        }
+        let file = try ImageFile(path)
+        guard file.lock() else {
+            throw CtlFailure(.error, "a running etcd is using \(path)", advice: "Stop that member first.")
+        }
+        return file
+    }
+
+    /// If a member received a snapshot but stopped before using it, the new database is next to the old one.
+    private static func choose(_ current: ImageFile, _ log: StoredLog) throws(CtlFailure) -> (ImageFile, ImageFacts) {
+        let facts = try checked(current)
+        guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }
+        let path = log.snap.imagePath(log.snapshotIndex)
+        guard Disk.exists(path) else {
+            throw CtlFailure(
+                .error,
+                "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "
+                    + "\(log.snapshotIndex): it was replaced or rolled back",
+                advice: "Use another member's data directory, or restore a snapshot.")
+        }
+        let received = try locked(path, in: path)
+        var newFacts = try checked(received)
+        newFacts.consistentIndex = max(newFacts.consistentIndex ?? 0, log.snapshotIndex)
+        return (received, newFacts)
+    }
+
+    /// Checks every page and the order of all records.
+    private static func checked(_ file: ImageFile) throws(CtlFailure) -> ImageFacts {
+        var facts = ImageFacts()
+        do throws(BoltDamage) {
+            let image = try file.image()
+            try image.check()
+            for table in [StoreTable.meta, .cluster] {
+                guard let bucket = try image.bucket(table.bucketName) else {
+                    throw BoltDamage("it has no bucket \(table.bucketName)")
+                }
+                try image.forEach(bucket) { key, value in facts.note(table, key, value) }
+            }
+        } catch { throw CtlFailure(.error, "\(file.path): \(error)") }
+        return facts
+    }
+
+    private func checkFit() throws(CtlFailure) {
+        guard consistentIndex <= log.lastIndex else {
+            throw CtlFailure(
+                .error,
+                "\(database.path) is at entry \(consistentIndex), the log in \(log.wal) ends at \(log.lastIndex): "
+                    + "a part of the log is lost", advice: "Use another member's data directory, or restore a snapshot of this member.")
+        }
+        guard let text = facts.clusterVersion, let version = ClusterVersion(text),
+            version.release > Level.newest.version
+        else { return }
+        throw CtlFailure(
+            .error,
+            "the cluster of \(path) runs at \(version), but this server supports at most \(Level.newest): "
+                + "it cannot join such a cluster", advice: "Save a snapshot and restore it into a new cluster.")
+    }
+}

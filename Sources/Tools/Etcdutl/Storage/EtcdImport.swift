@@ -1,0 +1,85 @@
+// Converts the data of an etcd 3.4 to 3.7 member to Covey's format; the caller chooses the destination. The member keeps its identity, log,
+// term and vote, so it can rejoin its cluster, whether the other members run etcd or Covey.
+//
+//     member/snap/db    copied, except for the membership, which 3.5 does not keep up to date there
+//     member/wal/*.wal  supplies the membership; entries that the database lacks are applied
+
+import EtcdToolSupport
+import Formats
+import LMDB
+import MVCC
+import Primitives
+import StateMachine
+import WAL
+
+struct EtcdImport {
+    let source: EtcdDirectory
+    /// The members at the last entry that the database contains.
+    private let membership: Membership
+
+    /// Reads and checks the whole directory. The database stays locked as long as this value exists.
+    init(_ path: String, wal: String?) throws(CtlFailure) {
+        source = try EtcdDirectory(path, wal: wal)
+        membership = try LogReplay.membership(source.log, at: source.consistentIndex)
+        try EtcdImport.checkKeys(source.log)
+    }
+
+    /// Refuses a log with v2 keys, which Covey does not store and would silently lose. The snapshot was checked when it was read.
+    private static func checkKeys(_ log: StoredLog) throws(CtlFailure) {
+        for entry in log.recovered.entries where entry.kind == 0 {
+            guard let data = entry.data, let key = LegacyEntry.keyOfClient(in: data.rawSpan) else { continue }
+            throw CtlFailure(
+                .error,
+                "detected disallowed v2 WAL for stage --v2-deprecation=write-only: entry \(entry.index) changes the key \(key) of the "
+                    + "v2 API, which this server does not keep",
+                advice: "Start the old etcd again, delete all keys under /v2/keys, and wait until it takes a snapshot (--snapshot-count).")
+        }
+    }
+
+    /// The last entry that is known to be committed.
+    var commitIndex: LogIndex { source.log.commitIndex(voters: membership.voters.map(\.id)) }
+
+    /// The members according to the last committed entry.
+    func latestMembership() throws(CtlFailure) -> Membership { try LogReplay.membership(source.log, at: commitIndex) }
+
+    /// Builds a complete store and syncs it, replacing whatever is at `path`. Returns how many entries came from the log.
+    func makeStore(_ path: String) throws(CtlFailure) -> Int {
+        try fillStore(path)
+        return try LogReplay.apply(source.log, upTo: commitIndex, to: path)
+    }
+
+    /// Copies the database, taking the membership from the log.
+    func fillStore(_ path: String) throws(CtlFailure) {
+        let facts = source.facts
+        var check = RecordCheck()
+        do throws(ImageLoadError) {
+            try ImageLoad.load(
+                source.database.path, into: path, leavingOut: [.members, .membersRemoved],
+                check: { table, key, value in check.wrong(table, key, value) },
+                adding: { load throws(StoreError) in
+                    for member in membership.members { try load.put(.members, storeKey(member.id), member.json) }
+                    for id in membership.removed.sorted() {
+                        try load.put(.membersRemoved, storeKey(id), Bytes("removed".utf8))
+                    }
+                    if let version = membership.version {
+                        try load.put(.cluster, Bytes("clusterVersion".utf8), Bytes(version.description.utf8))
+                    }
+                    try load.put(.meta, Bytes("consistent_index".utf8), bigEndian(source.consistentIndex))
+                    // 3.4 does not store the term.
+                    if let term = facts.term ?? source.log.term(of: source.consistentIndex) {
+                        try load.put(.meta, Bytes("term".utf8), bigEndian(term))
+                    }
+                })
+        } catch { throw CtlFailure(.error, "\(error)") }
+    }
+
+    /// The fields for the log line that reports the import.
+    func facts(entriesApplied: Int) -> [(String, String)] {
+        [
+            ("database-index", "\(source.consistentIndex)"), ("entries-applied", "\(entriesApplied)"),
+            ("commit-index", "\(commitIndex)"), ("term", "\(source.log.state.term)"),
+        ]
+    }
+
+    private func storeKey(_ id: MemberID) -> Bytes { Bytes(id.description.utf8) }
+}

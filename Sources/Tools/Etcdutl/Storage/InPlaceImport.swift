@@ -1,0 +1,73 @@
+// Converts etcd's data directory in place, so that a Covey server continues as the same member with the same log, term and vote. etcd's
+// files are kept in `DATA/member.etcd`. This happens only on request (--import-etcd-data, `covey util import --in-place`).
+
+import EtcdToolSupport
+import Formats
+import Linux
+import Primitives
+import StateMachine
+import WAL
+
+enum InPlaceImport {
+    enum Outcome { case done, wasOurs, isEmpty }
+
+    /// `objection` is called before anything is changed, and may veto the conversion by returning a reason.
+    static func run(
+        _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
+    ) throws(CtlFailure) -> Outcome {
+        if Disk.exists(data.formatFile) || !Disk.exists(EtcdDirectory.databasePath(data.root)) {
+            try settle(data)
+            return Disk.exists(data.formatFile) ? .wasOurs : .isEmpty
+        }
+        let began = Clock.monotonic()
+        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        // The process that held the lock until now may have done the work.
+        guard !Disk.exists(data.formatFile) else { return .wasOurs }
+        let site = try InPlaceSite(data, .fromEtcd, lock: lock)
+        let old = try EtcdImport(data.root, wal: data.wal)
+        let log = old.source.log
+        if let reason = objection(log.identity, try old.latestMembership()) { throw CtlFailure(.error, reason) }
+        try checkRoom(data, old.source)
+        let identity = [("member-id", "\(log.identity.member)"), ("cluster-id", "\(log.identity.cluster)")]
+        report(
+            "taking over the data directory that etcd wrote",
+            [("data-dir", data.root)] + identity + [("database-bytes", "\(old.source.database.fileBytes)")])
+        try site.keep()
+        let applied = try old.makeStore(data.store)
+        let kept = try site.finish()
+        keepLocked(old.source.database)
+        report(
+            "took over the data directory that etcd wrote; the old data is kept",
+            [("data-dir", data.root), ("kept", kept)] + identity + old.facts(entriesApplied: applied)
+                + [("took", "\((Clock.monotonic() - began) / 1_000_000)ms")])
+        return .done
+    }
+
+    /// Completes or undoes a conversion that was interrupted.
+    static func settle(_ data: DataDirectory) throws(CtlFailure) {
+        guard InPlaceSite.hasLeftovers(data) else { return }
+        let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
+        try withExtendedLifetime(lock) { () throws(CtlFailure) in
+            try InPlaceSite.settle(data)
+            if !Disk.exists(data.formatFile) { try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(data.lockFile) } }
+        }
+    }
+
+    /// The new store needs about as much space as the database really uses, and the log is copied as well.
+    private static func checkRoom(_ data: DataDirectory, _ source: EtcdDirectory) throws(CtlFailure) {
+        guard let free = DiskSpace.freeBytes(data.root) else { return }
+        var neededBytes = source.database.fileBytes
+        try BuildSite.onDisk { () throws(DiskError) in
+            for name in try Disk.names(in: data.wal) where SegmentName(name) != nil { neededBytes += try Disk.size(data.wal + "/" + name) }
+        }
+        let needed = UInt64(neededBytes)
+        guard free < needed else { return }
+        throw CtlFailure(
+            .error, "\(data.root) has \(free >> 20) MiB free, but importing etcd's data may need \(needed >> 20) MiB",
+            advice: "Free some space, or build the new directory on another disk: covey util import \(data.root) --data-dir NEW")
+    }
+
+    /// Holds the database lock until this process exits. An etcd that was started in the meantime is blocked on that lock, and must stay
+    /// blocked, because the log that it has already read now belongs to Covey.
+    private static func keepLocked(_ database: ImageFile) { _ = unsafe Unmanaged.passRetained(database) }
+}

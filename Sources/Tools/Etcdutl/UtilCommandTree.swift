@@ -1,0 +1,179 @@
+// Every command of `covey util`. Commands that etcdutl has use its texts, because the help must be identical when the binary is invoked
+// under that name. Commands and flags that only some releases have are marked; `ToolRelease` decides which release applies.
+
+import CLI
+import EtcdToolSupport
+
+enum UtilCommandTree {
+    static func root(named name: String, _ release: ToolRelease) -> Command {
+        var root = Command(
+            name, "", release.isEtcds ? "" : "Works on snapshot files and data directories, without a server.",
+            options: [
+                Option(
+                    "write-out", default: "simple", shorthand: "w",
+                    "set the output format (fields, json, protobuf, simple, table)",
+                    choices: ["fields", "json", "protobuf", "simple", "table"]),
+                ToolRelease.option(hidden: release.isEtcds),
+            ]
+                + release.since(
+                    .v3_7,
+                    Option(
+                        "timeout", .duration, default: "10s",
+                        "time to wait to obtain a file lock on db file, 0 to block indefinitely")))
+        root.commands =
+            [defrag, snapshot(release), version(name)] + release.since(.v3_6, hashKV(release))
+            + release.ours(verify, acceptDamage, inspect, get, importing, exporting) + release.since(.v3_6, migrate) + backup(release)
+            + release.since(.v3_6, completion) + [help(name)]
+        root.runnable = false
+        return root
+    }
+
+    private static func version(_ name: String) -> Command { Command("version", "", "Prints the version of \(name)") }
+
+    private static let defrag = Command(
+        "defrag", "", "Defragments the storage of the etcd",
+        options: [
+            Option("data-dir", .text, "Required. Defragments a data directory not in use by etcd.", required: true)
+        ])
+
+    // MARK: snapshot
+
+    private static func snapshot(_ release: ToolRelease) -> Command {
+        Command(
+            "snapshot", "", "Manages etcd node snapshots",
+            commands: [
+                restore(release),
+                Command("status", "<filename>", "Gets backend snapshot status of a given file"),
+            ])
+    }
+
+    private static func restore(_ release: ToolRelease) -> Command {
+        Command(
+            "restore", "<filename> --data-dir {output dir} [options]",
+            "Restores an etcd member snapshot to an etcd directory",
+            description: release.isEtcds
+                ? ""
+                : """
+                Creates the data directory for a member of a new cluster. The source is a snapshot file, or the data directory of a
+                surviving member of an old cluster, whose log is applied up to its last entry.
+                """,
+            options: [
+                // Since 3.6 the default is the member's name with `.etcd` appended.
+                Option("data-dir", .text, "Path to the output data directory", required: release.shownLevel == .v3_5),
+                Option("wal-dir", .text, "Path to the WAL directory (use --data-dir if none given)"),
+                Option(
+                    "initial-cluster", default: "default=http://localhost:2380",
+                    "Initial cluster configuration for restore bootstrap"),
+                Option(
+                    "initial-cluster-token", default: "etcd-cluster",
+                    "Initial cluster token for the etcd cluster during restore bootstrap"),
+                Option(
+                    "initial-advertise-peer-urls", default: "http://localhost:2380",
+                    "List of this member's peer URLs to advertise to the rest of the cluster"),
+                Option("name", default: "default", "Human-readable name for this member"),
+                Option(
+                    "skip-hash-check", .bool,
+                    "Ignore snapshot integrity hash value (required if copied from data directory)"),
+                Option(
+                    "source-wal-dir", .text, "Path to the WAL directory of an old member, when it is elsewhere", hidden: release.isEtcds),
+                Option("for-etcd", .bool, "Make a data directory for etcd, and not for Covey", hidden: release.isEtcds),
+            ]
+                + release.since(
+                    .v3_6,
+                    Option("bump-revision", .unsigned(bits: 64), "How much to increase the latest revision after restore"),
+                    Option(
+                        "mark-compacted", .bool,
+                        "Mark the latest revision after restore as the point of scheduled compaction "
+                            + "(required if --bump-revision > 0, disallowed otherwise)"),
+                    Option(
+                        "initial-memory-map-size", .unsigned(bits: 64), default: "10737418240",
+                        "Initial memory map size of the database in bytes. It uses the default value if not defined or defined to 0")))
+    }
+
+    // MARK: since 3.6
+
+    private static func hashKV(_ release: ToolRelease) -> Command {
+        var command = Command(
+            "hashkv", release.isEtcds ? "<filename>" : "<file or data directory>",
+            "Prints the KV history hash of a given file" + (release.isEtcds ? "" : " or directory"),
+            options: [Option("rev", .integer(bits: 64), "maximum revision to hash (default: latest revision)")])
+        if release.level != nil { command.wordCount = 1 }
+        return command
+    }
+
+    private static let migrate = Command(
+        "migrate", "", "Migrates schema of etcd data dir files to make them compatible with different etcd version",
+        options: [
+            Option("data-dir", .text, "Path to the etcd data dir", required: true),
+            Option(
+                "target-version", .text,
+                "Target etcd version to migrate contents of data dir. Minimal value 3.5. Format \"X.Y\" for example 3.6.", required: true),
+            Option("force", .bool, "Ignore migration failure and forcefully override storage version. Not recommended."),
+        ])
+
+    /// Hidden under Covey's own name, because the command has no purpose any more.
+    private static func backup(_ release: ToolRelease) -> [Command] {
+        var command = Command(
+            "backup", "", "[legacy] offline backup of etcd directory",
+            options: [
+                Option("data-dir", .text, "Path to the etcd data dir", required: true),
+                Option("wal-dir", .text, "Path to the etcd wal dir"),
+                Option("backup-dir", .text, "Path to the backup dir", required: true),
+                Option("backup-wal-dir", .text, "Path to the backup wal dir"),
+                Option("with-v3", .bool, default: "true", "Backup v3 backend data"),
+            ])
+        command.hidden = !release.isEtcds
+        return release.until(.v3_5, command)
+    }
+
+    private static let completion = Command("completion", "[bash|zsh|fish]", "Generate completion script")
+
+    // MARK: Covey's own commands
+
+    private static let verify = Command(
+        "verify", "<file or data directory>", "Checks a snapshot file or a data directory in full; changes nothing",
+        options: [Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory")])
+
+    private static let acceptDamage = Command(
+        "accept-damage", "<data directory>", "Lists the damaged keys of a stopped member, and accepts them if no intact copy exists",
+        options: [
+            Option("confirm", .bool, "Declare the damaged bytes correct, so that the member serves them"),
+            Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory"),
+        ])
+
+    private static let inspect = Command(
+        "inspect", "<data directory>", "Shows how much of its cluster's data a member has, even while its server runs",
+        options: [
+            Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory"),
+            Option("promise-file", .text, "The server's --promise-file: finds data that was restored from an older copy"),
+        ])
+
+    private static let get = Command(
+        "get", "<snapshot file> <key>", "Gets keys from a snapshot file, as they were when it was made",
+        options: [Option("prefix", .bool, "Get keys with matching prefix")])
+
+    private static let importing = Command(
+        "import", "<etcd data directory> {--data-dir output dir | --in-place} [options]",
+        "Makes a Covey data directory from that of an etcd member, which continues as the same member",
+        description: "Makes a Covey data directory from that of an etcd member. The member keeps its identity, log, "
+            + "term and vote.\nThe data of etcd stays unchanged, with --in-place under another name (member.etcd). Never start both.",
+        options: [
+            Option("data-dir", .text, "Path to the output data directory"),
+            Option("in-place", .bool, "Convert the directory in place, as a server started with --import-etcd-data does"),
+            Option("wal-dir", .text, "Path to the new WAL directory (use --data-dir if none given)"),
+            Option("source-wal-dir", .text, "Path to the WAL directory of the etcd member, when it is elsewhere"),
+        ])
+
+    private static let exporting = Command(
+        "export", "<data directory> {--snapshot file | --data-dir output dir | --in-place}",
+        "Makes a snapshot file or an etcd data directory from a Covey data directory",
+        options: [
+            Option("snapshot", .text, "Path to a new snapshot file, as `snapshot save` makes them"),
+            Option("data-dir", .text, "Path to a new data directory for an etcd server of the cluster's version or newer"),
+            Option("in-place", .bool, "Convert the directory for etcd in place; the old data is kept as member.covey"),
+            Option("wal-dir", .text, "Path to the new WAL directory (use --data-dir if none given)"),
+            Option("source-wal-dir", .text, "Path to the WAL directory of the member, when it is elsewhere"),
+        ])
+
+    private static func help(_ name: String) -> Command { Command("help", "[command]", "Help about any command") }
+}
