@@ -44,7 +44,7 @@ package struct ManPage: Sendable {
         return out + tail
     }
 
-    /// Returns the page for a program whose flags are in groups.
+    /// Returns the page for a command whose flags are in groups.
     package func text(_ options: [Option]) -> String {
         var out = head(synopsis: "\(program) [flags]") + ".SH OPTIONS\n"
         var groups: [String] = []

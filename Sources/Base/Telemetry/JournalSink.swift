@@ -17,7 +17,7 @@ package final class JournalSink: LogSink {
     private let identifier: String
     private let message: Message
 
-    /// Fails when nobody listens on the socket.
+    /// Fails if the journal is not listening on the socket.
     package init(
         identifier: String, message: Message, path: String = JournalSink.defaultSocket
     ) throws(SystemError) {

@@ -48,7 +48,7 @@ package enum StoredFile {
         switch error.code {
         case ENOSPC, EDQUOT, EFBIG: "there is no space for the file: free some, or name another path; no partial file was left behind"
         case EACCES, EPERM, EROFS: "name a path that this user may write to"
-        case ENOENT: "make the folder first"
+        case ENOENT: "create the directory first"
         default: ""
         }
     }

@@ -8,7 +8,7 @@ package struct SelfSignedFiles: Equatable, Sendable {
 
     private static let yearSeconds: Int64 = 365 * 24 * 3600
 
-    /// Uses `folder/cert.pem` and `folder/key.pem` if both exist, and creates them otherwise: ECDSA P-521, organisation `etcd`,
+    /// Uses `cert.pem` and `key.pem` in the directory if both exist, and creates them otherwise: ECDSA P-521, organisation `etcd`,
     /// valid for 365 days times `years`. Clients do not verify this certificate, so it keeps working after it has expired. `hosts`
     /// only matters to clients that use it as their CA.
     package static func ensure(

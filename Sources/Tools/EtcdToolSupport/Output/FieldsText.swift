@@ -121,7 +121,7 @@ struct FieldsText {
         lease("\(prefix)Lease", pair.lease)
     }
 
-    // MARK: Answers
+    // MARK: Responses
 
     private mutating func write(_ put: PutResponse) {
         header(put.header)

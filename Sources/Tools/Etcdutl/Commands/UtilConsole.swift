@@ -12,7 +12,7 @@ import Telemetry
 struct UtilConsole: Sendable {
     let console: Console
 
-    /// Whether the program was called as etcdutl, whose texts scripts compare.
+    /// Whether the binary was invoked as etcdutl, whose exact output scripts depend on.
     var isEtcdutl: Bool { console.isEtcdctl }
 
     func out(_ text: String) { console.out(text) }
