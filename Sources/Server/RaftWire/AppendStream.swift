@@ -1,9 +1,9 @@
 // The stream for appends ("msgappv2"). While a leader appends entry after entry, both ends already know every part of an append
 // except its entries and commit index, so only these are sent:
 //
-//     00                                             the link is alive
-//     01  count  { size entry } ...  commit          goes on where the last append ended, in the same term
-//     02  size  message                              anything else; both ends note where it ends
+//     00                                             link heartbeat
+//     01  count  { size entry } ...  commit          continues where the last append ended, in the same term
+//     02  size  message                              any other append; both ends record where it ends
 //
 // Numbers are eight bytes, most significant first. Both ends keep (term, index), zero at first.
 
@@ -86,7 +86,7 @@ package struct AppendStreamDecoder {
     /// Calls `deliver` for each complete append. After an error the stream cannot continue.
     package mutating func feed(_ bytes: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) {
         if bytes.byteCount == 0 { return }
-        // Moved out for the time of the call, so that a step may change the rest of this value.
+        // The gatherer is moved out during the call, so that `step` can mutate the other properties.
         var gatherer = FrameGatherer()
         swap(&gatherer, &self.gatherer)
         var need = self.need
@@ -95,7 +95,7 @@ package struct AppendStreamDecoder {
         swap(&gatherer, &self.gatherer)
     }
 
-    /// Reads one piece, and returns the length of the next.
+    /// Reads one chunk, and returns the length of the next.
     private mutating func step(_ piece: RawSpan, _ deliver: (Message) -> Void) throws(PeerWireError) -> Int {
         switch state {
         case .type: return try start(piece[byte: 0])

@@ -1,5 +1,5 @@
-// Cuts a stream of bytes into pieces of known length. A piece that arrives whole is passed on without a copy; only one that the
-// transport has split is copied.
+// Splits a byte stream into chunks of known length. A chunk that arrives whole is passed on without a copy; only one that the transport has
+// split is copied.
 
 import Primitives
 
@@ -9,7 +9,7 @@ struct FrameGatherer {
 
     private var gathered: Bytes = []
 
-    /// Calls `take` for each piece, which returns the length of the next. All of `bytes` is used.
+    /// Calls `take` for each chunk; `take` returns the length of the next one. Consumes all of `bytes`.
     mutating func feed<Failure: Error>(
         _ bytes: RawSpan, need: inout Int, _ take: (RawSpan) throws(Failure) -> Int
     ) throws(Failure) {
@@ -38,7 +38,7 @@ struct FrameGatherer {
 extension RawSpan {
     /// The eight bytes, most significant first.
     var bigEndian64: UInt64 {
-        invariant(byteCount == 8, "\(byteCount) bytes are no length")
+        invariant(byteCount == 8, "a length has 8 bytes, not \(byteCount)")
         return unsafe unsafeLoadUnaligned(as: UInt64.self).bigEndian
     }
 }

@@ -1,6 +1,6 @@
 // The stream for all messages except appends and snapshots. Each message is preceded by its length.
 //
-//     00 00 00 00 00 00 00 38  <56 bytes>      a heartbeat from nobody to nobody keeps the link alive
+//     00 00 00 00 00 00 00 38  <56 bytes>      a heartbeat with sender and recipient 0 keeps the link alive
 
 import Primitives
 import Raft

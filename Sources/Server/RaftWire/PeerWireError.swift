@@ -20,13 +20,13 @@ package enum PeerWireError: Error, Equatable, CustomStringConvertible {
     package var description: String {
         switch self {
         case .malformed(let error): "\(error)"
-        case .foreignKind(let kind): "message of type \(kind), which does not travel"
+        case .foreignKind(let kind): "message of type \(kind), which is not valid between members"
         case .entryKind(let kind): "entry of unknown type \(kind)"
-        case .entryOrder: "entries do not follow each other"
+        case .entryOrder: "entries are not consecutive"
         case .snapshotMissing: "snapshot message without a snapshot"
         case .frameType(let type): "frame of unknown type \(type)"
-        case .notAnAppend: "a message that is no append in an append stream"
-        case .tooLarge(let size, let limit): "\(size) bytes are announced, at most \(limit) are taken"
+        case .notAnAppend: "non-append message in an append stream"
+        case .tooLarge(let size, let limit): "announced size \(size) exceeds the limit of \(limit)"
         }
     }
 }

@@ -1,13 +1,13 @@
-// Decides when old log segments can be deleted. From time to time a file records the membership at an entry that the store already
-// has. A mark in the log names that file. Everything that only earlier files needed can then be deleted.
+// Decides when old WAL segments can be deleted. Periodically a `.snap` file records the membership at an entry that the store already has,
+// and a snapshot record in the WAL refers to that file. Segments that only earlier files needed can then be deleted.
 //
-//     a batch goes to the store     who the members are at its end is written down      describe
-//     the store has the batch       the file is written                                 take
-//     the file is on the disk       its mark goes into the log                          mark
-//     the mark is on the disk       the log is read from there on, old segments go      synced, keep
+//     a batch goes to the store     the membership at its last entry is captured        describe
+//     the batch is committed        the .snap file is written                           take
+//     the file is durable           its snapshot record is appended to the WAL          mark
+//     the record is durable         replay starts there, old segments are deleted       synced, keep
 //
-// After a restart the log begins at the newest marked file, so the store must never be behind that point. Writing goes on all the
-// while; nothing here waits for a quiet moment.
+// After a restart, replay begins at the newest recorded file, so the store must never be behind that point. Writes continue throughout; no
+// step waits for the member to be idle.
 
 import Formats
 import Primitives
@@ -18,7 +18,7 @@ package struct LogMarks {
         case idle
         case described(SnapFile)
         case beingWritten
-        /// The mark was written to the log, but may only be in memory. The first sync after this ticket brings it to the disk.
+        /// The snapshot record was appended to the WAL, but may not be durable. The first sync after this ticket makes it durable.
         case marked(LogSnapshot, after: WriteTicket)
     }
 
@@ -32,7 +32,7 @@ package struct LogMarks {
     /// The indexes of the files that are kept, oldest first.
     private var indexes: [LogIndex]
 
-    /// A file is due after `interval` entries or `bytesMost` bytes of log, because a start reads all that follows the last one.
+    /// A file is due after `interval` entries or `bytesMost` bytes of WAL, because a restart replays everything after the last one.
     package init(every interval: LogIndex, bytesMost: Int = .max, filesKept: Int, lastIndex: LogIndex, indexes: [LogIndex]) {
         self.interval = interval
         self.bytesMost = bytesMost
@@ -42,14 +42,14 @@ package struct LogMarks {
     }
 
     /// - Parameters:
-    ///   - bytes: the size of everything in the log behind the file with which this member was started.
+    ///   - bytes: the size of the WAL after the file from which this member started.
     ///   - needed: an entry that must be covered soon, however few entries there were since the last file; 0 for none.
     package func isDue(at index: LogIndex, bytes: Int = 0, needed: LogIndex = 0) -> Bool {
         guard case .idle = stage, index > lastIndex else { return false }
         return index > lastIndex + interval || bytes - bytesBefore > bytesMost || needed > lastIndex && index >= needed
     }
 
-    /// Describes the store as it will be once it has the batch that is submitted now.
+    /// Captures the snapshot that will describe the store once the batch being submitted is committed.
     package mutating func describe(_ file: SnapFile, bytes: Int = 0) {
         stage = .described(file)
         bytesBefore = bytes
@@ -62,8 +62,7 @@ package struct LogMarks {
         return file
     }
 
-    /// Returns the mark to write to the log once a file is on the disk. Nil when another member's snapshot has made the file
-    /// useless.
+    /// Returns the snapshot record to append once a file is durable. Nil if a snapshot from another member has made the file obsolete.
     package mutating func mark(_ file: SnapFile, after ticket: WriteTicket) -> LogSnapshot? {
         stage = .idle
         guard file.index > lastIndex else { return nil }
@@ -72,15 +71,15 @@ package struct LogMarks {
         return snapshot
     }
 
-    /// Called when the log was synced up to `ticket`. Returns the mark that is on the disk now, which must be passed to `keep`.
+    /// Called when the WAL was synced up to `ticket`. Returns the snapshot record that is now durable, which must be passed to `keep`.
     package mutating func synced(_ ticket: WriteTicket) -> LogSnapshot? {
         guard case .marked(let snapshot, let before) = stage, ticket > before else { return nil }
         stage = .idle
         return snapshot
     }
 
-    /// Called when the mark of a file is on the disk. Returns up to which entry the log can be shortened. The entries after the
-    /// file before are kept, because the newest file may turn out to be damaged.
+    /// Called when a file's snapshot record is durable. Returns the index up to which the WAL can be released. The entries after the
+    /// previous file are kept, because the newest file may turn out to be damaged.
     package mutating func keep(_ snapshot: LogSnapshot) -> LogIndex? {
         lastIndex = max(lastIndex, snapshot.index)
         indexes.append(snapshot.index)

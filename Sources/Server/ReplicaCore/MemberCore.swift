@@ -1,19 +1,18 @@
-// A member without its disk, network and clock: raft, the state machine, and the code that connects them. The server runs it with
-// threads and sockets, the simulator with simulated time and faults. What the simulator proves is therefore the code that runs in
-// production.
+// A member without its disk, network and clock: Raft, the state machine, and the code that connects them. Its driver is either the server,
+// with threads and sockets, or the simulator, with simulated time and faults. Both run this same code.
 //
-//     propose, step, tick, read          what came in since the last turn
+//     propose, step, tick, read          the input since the last loop iteration
 //              |
 //              v
-//          next() -> Action              the shell does each before it asks for the next one; it may die between any two
+//          next() -> Action              the driver performs each before it takes the next one; it may crash between any two
 //              |
 //              v
-//     apply(entry) -> answer, effect     and `applied(through:)` when the last one is done: reads that may be answered now
+//     apply(entry) -> response, effect   and `applied(through:)` after the last one, which returns the reads that may run now
 //     takeBatch -> batchCommitted        what was applied reaches the store in batches, always behind the log
 //
-// The shell does the rest: it syncs the disk, answers those who wait, logs and measures.
+// The driver does the rest: it syncs the disk, responds to clients, logs and records metrics.
 //
-// It is a class because its parts are used at the same time: raft accepts entries from others while a long one is being applied.
+// This is a class because it is used re-entrantly: Raft accepts entries from peers while a long entry is being applied.
 
 import GRPC
 import MVCC
@@ -22,14 +21,14 @@ import Raft
 import StateMachine
 
 package final class MemberCore {
-    /// The actions of a turn, in the order in which they happen.
+    /// The actions of a loop iteration, in the order in which they happen.
     package enum Action {
-        /// Since which term this member has neither voted nor campaigned; nil when it does both. Must be stored before anything
-        /// else is written.
+        /// The term after which this member is fenced (it neither votes nor campaigns); nil if it is not fenced. Must be stored before
+        /// anything else is written.
         case noteSilence(Term?)
         /// Call `leadershipChanged`.
         case followLeader(SoftState)
-        /// The history continues from this snapshot, whose store was received with it: mark it in the log, and `install` the store.
+        /// The log continues from this snapshot, whose store was received with it: record it in the WAL, and `install` the store.
         case accept(Snapshot)
         /// Write these to the log in this order. The hard state must not name a commit index without its entries, even after an
         /// incomplete write.
@@ -39,7 +38,7 @@ package final class MemberCore {
         /// Sync the log, and then call `raft.persisted(through:)`.
         case sync(WriteTicket)
         case apply([Entry])
-        /// These reads can be answered when this index is applied.
+        /// These reads can be served when this index is applied.
         case confirm([ReadState])
     }
 
@@ -67,7 +66,7 @@ package final class MemberCore {
         state.raftTerm = self.raft.term
     }
 
-    // MARK: The turn
+    // MARK: The loop iteration
 
     /// Returns what has to be done next; nil when there is nothing left.
     package func next() -> Action? {
@@ -123,11 +122,11 @@ package final class MemberCore {
         return hasStopped
     }
 
-    /// Whether reads can be answered at once, because the applied state includes everything that was acknowledged. A single voter
+    /// Whether reads can be served at once, because the applied state includes everything that was acknowledged. A single voter
     /// acknowledges nothing before it is applied. A voter that is being added may do so as soon as it has applied its own addition.
     package var readsAtOnce: Bool { leadsForSure && raft.isOnlyVoter && raft.pendingConfIndex <= raft.log.applied }
 
-    /// Asks raft about the waiting reads. Returns those that can run at once.
+    /// Sends a ReadIndex request for the waiting reads. Returns the reads that can run at once without one.
     package func askForReads(id: @autoclosure () -> UInt64, now: UInt64) -> [PendingReads.Read] {
         guard reads.mayAsk else { return [] }
         if readsAtOnce { return reads.takeWaiting() }
@@ -148,10 +147,10 @@ package final class MemberCore {
 
     // MARK: Applying
 
-    /// Whether the state already contains this entry, because the store was further than raft knew at the start.
+    /// Whether the state already contains this entry. At startup the store can be ahead of Raft's applied index.
     package func hasApplied(_ entry: Entry) -> Bool { entry.index <= state.appliedIndex }
 
-    /// Applies a normal entry. `isAwaited`: the answer is appended to `output`, because somebody here waits for it.
+    /// Applies a normal entry. `isAwaited`: a client of this member waits for the response, which is appended to `output`.
     package func apply(_ entry: Entry, _ data: Bytes, isAwaited: Bool, output: inout Bytes) -> Applied {
         let applied = state.apply(
             index: entry.index, term: entry.term, data: data.rawSpan, isAwaited: isAwaited, output: &output)

@@ -1,9 +1,9 @@
 // Linearizable reads that write nothing to the log (ReadIndex). The leader confirms that it still leads, and names the index that a
-// member must have applied before it answers. Reads that arrive while a request is under way share the next one.
+// member must have applied before it responds. Reads that arrive while a request is in progress share the next one.
 //
-//     add -> waiting -> ask: under a new token -> confirm: at an index -> takeReady: applied there, the reads run
+//     add -> waiting -> request with a new token -> confirm: at an index -> takeReady: the index is applied, the reads run
 //
-// The shell supplies the times, in any unit. The closures of reads are never called here; they are returned to the shell.
+// The driver supplies the times, in any unit. The closures of reads are never called here; they are returned to the driver.
 
 import GRPC
 import Primitives
@@ -28,7 +28,7 @@ package struct PendingReads {
         package var reads: [Read]
     }
 
-    /// How many questions may be open. A second one may start before the first is answered.
+    /// The most ReadIndex requests in flight. A second one may start before the first has its response.
     private static let askedMax = 2
 
     private var waiting: [Read] = []
@@ -42,7 +42,7 @@ package struct PendingReads {
 
     package mutating func add(_ read: Read) { waiting.append(read) }
 
-    /// Asks about all waiting reads. `id`: must be unique across all members and for ever.
+    /// Sends one ReadIndex request for all waiting reads. `id`: must be unique across all members, and never be reused.
     package mutating func ask(_ raft: inout RaftNode, id: UInt64, now: UInt64) {
         let token = Bytes(bigEndian: id)
         guard raft.readIndex(token) == .asked else { return }
@@ -65,7 +65,7 @@ package struct PendingReads {
         return retried
     }
 
-    /// Called for each answer. Late and repeated ones are ignored.
+    /// Called for each response. Late and repeated ones are ignored.
     package mutating func confirm(_ state: ReadState, now: UInt64) {
         guard let position = asked.firstIndex(where: { $0.tokens.contains(state.token) }) else { return }
         let answered = asked.remove(at: position)

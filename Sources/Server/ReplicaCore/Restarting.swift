@@ -1,5 +1,5 @@
-// Builds the state with which raft restarts, from the log since its newest mark and from the store, which may be anywhere in that
-// part of the log.
+// Builds the state with which Raft restarts, from the WAL since its newest snapshot record and from the store, whose applied index may be
+// anywhere in that part of the WAL.
 
 import Primitives
 import Raft
@@ -14,7 +14,7 @@ extension RaftNode.Restart {
         snapshotTerm = mark.term
         self.entries = entries
         applied = state.appliedIndex
-        // A change that is under way is left out: the entries of the log beyond the store are applied again.
+        // A change that is in progress is left out: the entries of the log beyond the store are applied again.
         confState = ConfState(
             voters: state.membership.voters.map(\.id), learners: state.membership.members.filter(\.isLearner).map(\.id))
         // A new commit index alone is not synced, but everything that was applied must have been committed.

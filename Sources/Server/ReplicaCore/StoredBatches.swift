@@ -61,19 +61,19 @@ package struct StoredBatches {
         underWay = []
     }
 
-    /// Returns those who waited for a store that was replaced. The content of the new store was durable before it arrived.
+    /// Returns the waiters of a store that was replaced. The content of the new store was durable before it arrived.
     package mutating func takeWaiters() -> [() -> Void] {
         defer { waiters = [] }
         return waiters.map(\.body)
     }
 
-    /// Up to which entry the log in memory can be forgotten. The last `kept` stored entries stay, for followers that were away for
-    /// a moment, unless there are more than `bytesMost` in memory. Nil when it would be too few to be worth it.
+    /// The index up to which the in-memory log can be compacted. The last `kept` stored entries stay for briefly lagging followers, unless
+    /// the log exceeds `bytesMost`. Nil if too few entries could be dropped to be worthwhile.
     package func forgettable(
         _ raft: borrowing RaftNode, kept: LogIndex, atLeast step: LogIndex, bytesMost: Int = .max
     ) -> LogIndex? {
         if raft.heldBytes > bytesMost {
-            // Half of it, so that not every batch has something to forget.
+            // Compact down to half the limit, so that this does not happen for every batch.
             let last = min(raft.firstIndex(holding: bytesMost / 2) - 1, storedIndex, raft.appliedIndex, raft.stableIndex)
             if last >= raft.firstIndex { return last }
         }

@@ -1,7 +1,7 @@
-// Holds proposals until the end of the turn, so that many share one write, or until there is a leader.
+// Holds proposals until the end of the loop iteration, so that many share one write, or until there is a leader.
 //
-// Most proposals are valid whoever leads, so they are forwarded. Others are conclusions that only the current leader can draw, for
-// example that a lease has expired. The next leader starts the lease's time anew, and may already have told its holder so. Such
+// Most proposals are valid under any leader, so they are forwarded. Others are decisions that only the current leader can make, for example
+// that a lease has expired. The next leader restarts the lease's TTL, and may already have confirmed a renewal to the client. Such
 // proposals are therefore dropped when the leadership changes.
 
 import Primitives

@@ -35,8 +35,8 @@ package struct ClusterVersion: Hashable, Comparable, Sendable, CustomStringConve
     /// The only release to which a cluster with this version can be downgraded.
     package var oneBelow: ClusterVersion { ClusterVersion(major, minor - 1) }
 
-    /// Lets the leader decide about the version of the cluster. It depends on the server versions of all members, which are nil for
-    /// those that did not answer. Returns nil to leave it as it is.
+    /// The cluster version that the leader should set; nil to leave it unchanged. `members`: the server version of each member, nil for
+    /// those that did not respond.
     package static func decide(
         current: ClusterVersion?, members: [ClusterVersion?], downgradeTarget: ClusterVersion?
     ) -> ClusterVersion? {

@@ -1,21 +1,21 @@
-// One table of how the release lines of etcd differ: what a server of each line writes, reads, accepts and prints. The line is set
-// with --api-level, or follows the cluster's version. Code that depends on it asks this table and never compares versions itself.
+// The table of differences between etcd's minor versions: what a server of each writes, reads, accepts and prints. The compatibility
+// version is set with --api-level, or follows the cluster version. Other code consults this table and never compares versions itself.
 //
-//     own level       what it says it is, and what its answers look like               a server's, for as long as it runs
-//     cluster version the lowest level of all members: what may stand in log and store  the cluster's, set by its leader
+//     compatibility version   the version that a server reports, and the form of its responses   fixed while the server runs
+//     cluster version         the lowest of all members: what the log and the store may contain  set by the leader
 //
-// A cluster moves up by itself once its last member has moved up. It moves down only by a downgrade (docs/server/levels.md).
+// The cluster version rises automatically once the last member is upgraded. Only a downgrade lowers it (docs/server/levels.md).
 
 package struct Level: Hashable, Comparable, Sendable, CustomStringConvertible {
-    /// 3.6.0
+    /// The minor version, such as 3.6.0.
     package let version: ClusterVersion
-    /// The last patch release whose fixes are all included here. A server of this level reports it as its version.
+    /// The last patch release whose fixes are all included. A server with this compatibility version reports it as its version.
     package let release: ClusterVersion
-    /// Whether the store contains its own version, and answers report it.
+    /// Whether the store contains its own version, and responses report it.
     package let hasStorageVersion: Bool
     /// How the log records the first version of a new cluster.
     package let initialVersionAPI: String
-    /// Whether a downgrade answers with 3.6 instead of 3.6.0.
+    /// Whether a downgrade response writes the version as 3.6 instead of 3.6.0.
     package let shortensVersions: Bool
     /// Whether the JSON gateway is the second generation, which has its own errors and rules.
     package let hasSecondGateway: Bool
@@ -34,19 +34,18 @@ package struct Level: Hashable, Comparable, Sendable, CustomStringConvertible {
         version: ClusterVersion(3, 7), release: ClusterVersion(3, 7, 1), hasStorageVersion: true, initialVersionAPI: "v3 API",
         shortensVersions: true, hasSecondGateway: true, snapshotCount: 10_000)
 
-    /// All levels, oldest first.
+    /// All compatibility versions, oldest first.
     package static let all = [v3_5, v3_6, v3_7]
     package static let newest = v3_7
-    /// The level of a new cluster when none is given. Members of 3.5 to 3.7 can join it, and the tools answer like those of this
-    /// release.
+    /// The default for a new cluster. Members of 3.5 to 3.7 can join it, and the tools behave like those of this release.
     package static let usual = v3_5
 
-    /// The lowest level that can be in a cluster with this version.
+    /// The lowest compatibility version that can be in a cluster with this version.
     package static func least(for cluster: ClusterVersion) -> Level {
         all.first { $0.version >= cluster.release } ?? newest
     }
 
-    /// `3.6`
+    /// For example `3.6`.
     package var name: String { version.short }
     package var description: String { name }
 
@@ -70,7 +69,7 @@ package struct Level: Hashable, Comparable, Sendable, CustomStringConvertible {
         self.snapshotCount = snapshotCount
     }
 
-    /// How answers of this level write the version of a cluster.
+    /// Formats a cluster version as the responses of this compatibility version do.
     package func shown(_ version: ClusterVersion) -> String { shortensVersions ? version.short : "\(version)" }
 }
 

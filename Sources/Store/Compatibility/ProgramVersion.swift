@@ -1,5 +1,4 @@
-// The versions that the programs report. Clients and tools use the etcd version to learn what a server can do; `Levels` has the
-// table.
+// The versions that the binaries report. Clients and tools use the etcd version to learn what a server can do; `Level` has the table.
 
 package enum ProgramVersion {
     package static let covey = "0.1.0"

@@ -44,7 +44,7 @@ package struct BoltImage {
             if let second = BoltMeta(try read(place, wanted)), second.pageBytes == place { candidates.append(second) }
         }
         guard let best = candidates.max(by: { $0.transaction < $1.transaction }) else {
-            throw BoltDamage("neither meta page is valid; it is not a database file, or its head is lost")
+            throw BoltDamage("neither meta page is valid; it is not a database file, or its header is damaged")
         }
         return best
     }
@@ -53,7 +53,7 @@ package struct BoltImage {
     package func buckets() throws(BoltDamage) -> [(name: Bytes, bucket: BoltBucket)] {
         var found: [(Bytes, BoltBucket)] = []
         try walk(BoltBucket(root: meta.root)) { page, isBucket, key, value throws(BoltDamage) in
-            guard isBucket else { throw BoltDamage(page: page.id, "a plain record lies beside the buckets") }
+            guard isBucket else { throw BoltDamage(page: page.id, "the root holds a record that is not a bucket") }
             found.append((Bytes(page.bytes[key]), try BoltBucket(Bytes(page.bytes[value]), in: page.id)))
         }
         return found
@@ -69,7 +69,7 @@ package struct BoltImage {
         _ bucket: BoltBucket, _ body: (_ key: RawSpan, _ value: RawSpan) throws(BoltDamage) -> Void
     ) throws(BoltDamage) {
         try walk(bucket) { page, isBucket, key, value throws(BoltDamage) in
-            guard !isBucket else { throw BoltDamage(page: page.id, "a bucket lies inside a bucket") }
+            guard !isBucket else { throw BoltDamage(page: page.id, "unexpected nested bucket") }
             let bytes = page.bytes.rawSpan
             try body(bytes.extracting(key), bytes.extracting(value))
         }
@@ -88,12 +88,12 @@ package struct BoltImage {
     }
 
     /// `pagesLeft`: the most pages that the tree can still have. Without this limit, a damaged tree that leads back to itself would
-    /// be visited for ever.
+    /// be visited forever.
     private func walk(
         page id: UInt64, depth: Int, _ order: inout KeyOrder, _ pagesLeft: inout UInt64, lower: Bytes?, upper: Bytes?,
         _ visit: Visit
     ) throws(BoltDamage) {
-        guard depth < 64, pagesLeft > 0 else { throw BoltDamage(page: id, "the tree has no end") }
+        guard depth < 64, pagesLeft > 0 else { throw BoltDamage(page: id, "the tree is too deep or has a cycle") }
         pagesLeft -= 1
         let page = try self.page(id)
         guard page.isBranch else { return try elements(of: page, &order, upper: upper, visit) }
@@ -118,7 +118,7 @@ package struct BoltImage {
     private func elements(
         of page: BoltPage, _ order: inout KeyOrder, upper: Bytes?, _ visit: Visit
     ) throws(BoltDamage) {
-        guard page.isLeaf else { throw BoltDamage(page: page.id, "flags \(page.flags) where a leaf belongs") }
+        guard page.isLeaf else { throw BoltDamage(page: page.id, "flags \(page.flags) where a leaf page is expected") }
         for i in 0..<page.count {
             let (isBucket, key, value) = try page.leafElement(i)
             try order.advance(to: page.bytes.rawSpan.extracting(key), page: page.id)
@@ -133,11 +133,11 @@ package struct BoltImage {
         guard id >= 2, id < meta.highWater else { throw BoltDamage(page: id, "it is outside the file") }
         let offset = Int(id) * meta.pageBytes
         var bytes = try read(offset, meta.pageBytes)
-        guard bytes.count == meta.pageBytes else { throw BoltDamage(page: id, "it is cut off") }
+        guard bytes.count == meta.pageBytes else { throw BoltDamage(page: id, "it is truncated") }
         let overflow = UInt64(bytes.rawSpan.littleEndian32(at: 12))
-        guard overflow < meta.highWater - id else { throw BoltDamage(page: id, "it runs over the end") }
+        guard overflow < meta.highWater - id else { throw BoltDamage(page: id, "it extends past the end of the file") }
         if overflow > 0 { bytes += try read(offset + bytes.count, Int(overflow) * meta.pageBytes) }
-        guard bytes.count == (Int(overflow) + 1) * meta.pageBytes else { throw BoltDamage(page: id, "it is cut off") }
+        guard bytes.count == (Int(overflow) + 1) * meta.pageBytes else { throw BoltDamage(page: id, "it is truncated") }
         return try BoltPage(bytes, id: id)
     }
 
@@ -156,11 +156,11 @@ package struct BoltImage {
     }
 
     private func checkReachable(_ id: UInt64, depth: Int, _ seen: inout PageSet) throws(BoltDamage) {
-        guard depth < 64 else { throw BoltDamage(page: id, "the tree has no end") }
+        guard depth < 64 else { throw BoltDamage(page: id, "the tree is too deep or has a cycle") }
         let page = try self.page(id)
         try mark(id, page.overflow + 1, in: &seen)
         guard page.isBranch else {
-            guard page.isLeaf else { throw BoltDamage(page: id, "flags \(page.flags) where a tree page belongs") }
+            guard page.isLeaf else { throw BoltDamage(page: id, "flags \(page.flags) where a tree page is expected") }
             return
         }
         for i in 0..<page.count { try checkReachable(page.branchElement(i).child, depth: depth + 1, &seen) }
@@ -168,22 +168,22 @@ package struct BoltImage {
 
     private func markFreelist(_ seen: inout PageSet) throws(BoltDamage) {
         let page = try self.page(meta.freelist)
-        guard page.flags == Bolt.freelist else { throw BoltDamage(page: page.id, "it is no freelist") }
+        guard page.flags == Bolt.freelist else { throw BoltDamage(page: page.id, "it is not a freelist page") }
         try mark(page.id, page.overflow + 1, in: &seen)
         let bytes = page.bytes.rawSpan
         var count = page.count
         var start = Bolt.headerBytes
         if count == 0xffff {
             guard let real = Int(exactly: bytes.littleEndian64(at: start)) else {
-                throw BoltDamage(page: page.id, "the freelist's length makes no sense")
+                throw BoltDamage(page: page.id, "the freelist's length is invalid")
             }
             count = real
             start += 8
         }
-        guard count <= (bytes.byteCount - start) / 8 else { throw BoltDamage(page: page.id, "the freelist is cut off") }
+        guard count <= (bytes.byteCount - start) / 8 else { throw BoltDamage(page: page.id, "the freelist is truncated") }
         for i in 0..<count {
             let id = bytes.littleEndian64(at: start + 8 * i)
-            guard id >= 2, id < meta.highWater else { throw BoltDamage(page: id, "a page outside the file is free") }
+            guard id >= 2, id < meta.highWater else { throw BoltDamage(page: id, "the freelist names a page outside the file") }
             try mark(id, 1, in: &seen)
         }
     }
@@ -207,7 +207,7 @@ package struct BoltBucket: Sendable {
 
     init(_ value: Bytes, in page: UInt64) throws(BoltDamage) {
         guard value.count >= Bolt.bucketHeaderBytes else {
-            throw BoltDamage(page: page, "a bucket's record is cut off")
+            throw BoltDamage(page: page, "a bucket's record is truncated")
         }
         root = value.rawSpan.littleEndian64(at: 0)
         if root != 0 {
@@ -215,7 +215,7 @@ package struct BoltBucket: Sendable {
             return
         }
         guard value.count >= Bolt.bucketHeaderBytes + Bolt.headerBytes else {
-            throw BoltDamage(page: page, "an inline bucket is cut off")
+            throw BoltDamage(page: page, "an inline bucket is truncated")
         }
         inline = Bytes(value[Bolt.bucketHeaderBytes...])
     }
@@ -235,7 +235,7 @@ struct KeyOrder {
     /// The key in a branch may be less than its child's first key, but not less than any earlier key.
     func require(atLeast key: Bytes, page: UInt64) throws(BoltDamage) {
         guard !any || last.rawSpan.compare(key.rawSpan) < 0 else {
-            throw BoltDamage(page: page, "a branch key is not behind the page before")
+            throw BoltDamage(page: page, "a branch key is not greater than the keys of the previous page")
         }
     }
 }

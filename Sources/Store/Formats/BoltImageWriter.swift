@@ -8,12 +8,12 @@
 //   plan.open(bucket)                                      writer.open(bucket)
 //   plan.add(keyBytes, valueBytes) ...                     writer.add(key, value) ... take writer.output now and then
 //
-// A tree grows from its leaves: a full page is written at once and its first key handed to the level above, whose pages
-// come out behind their children. A branch never has a single child (bbolt stops when it has to merge below one).
+// A tree is built bottom-up: a full page is written at once and its first key is passed to the parent level, whose pages are written after
+// their children. A branch never has a single child, because bbolt panics when it has to merge below one.
 
 import Primitives
 
-/// What the first pass found out.
+/// The result of the counting pass.
 package struct BoltLayout: Equatable, Sendable {
     package var pages: UInt64
     package var root: UInt64

@@ -114,13 +114,13 @@ struct BoltPage {
 
     /// `start`: where the page begins in `bytes`. The page of an inline bucket is inside a value.
     init(_ bytes: Bytes, id expected: UInt64) throws(BoltDamage) {
-        guard bytes.count >= Bolt.headerBytes else { throw BoltDamage(page: expected, "it is cut off") }
+        guard bytes.count >= Bolt.headerBytes else { throw BoltDamage(page: expected, "it is truncated") }
         self.bytes = bytes
         id = bytes.rawSpan.littleEndian64(at: 0)
         flags = bytes.rawSpan.littleEndian16(at: 8)
         count = Int(bytes.rawSpan.littleEndian16(at: 10))
         overflow = Int(bytes.rawSpan.littleEndian32(at: 12))
-        guard id == expected else { throw BoltDamage(page: expected, "it says it is page \(id)") }
+        guard id == expected else { throw BoltDamage(page: expected, "its header has page number \(id)") }
         guard flags == Bolt.leaf || flags == Bolt.branch else { return }
         guard Bolt.headerBytes + count * Bolt.elementBytes <= bytes.count else {
             throw BoltDamage(page: expected, "\(count) elements do not fit")

@@ -19,7 +19,7 @@ package struct BoltTree: Equatable, Sendable {
         self.pairs = pairs
     }
 
-    /// Lists the pages (from, up to before) and the number of pairs: `key=2-900:87381,meta=...`. Empty when there are none.
+    /// Formats each bucket's half-open page range and number of pairs: `key=2-900:87381,meta=...`. Empty if there are no trees.
     package static func text(_ trees: [BoltTree]) -> String {
         trees.map { "\($0.bucket)=\($0.pages.lowerBound)-\($0.pages.upperBound):\($0.pairs)" }.joined(separator: ",")
     }
@@ -59,7 +59,7 @@ package struct BoltStream {
 
     package init(_ trees: [BoltTree]) { self.trees = trees }
 
-    /// Takes the next bytes of the file, in pieces of any size.
+    /// Takes the next bytes of the file, in chunks of any size.
     package mutating func feed(_ bytes: RawSpan, _ visit: Visit) throws(BoltDamage) {
         pending.append(bytes)
         var at = 0
@@ -85,14 +85,14 @@ package struct BoltStream {
         guard rest >= Bolt.headerBytes + Bolt.metaBytes else { return nil }
         guard let meta else {
             guard let first = BoltMeta(Bytes(pending[at..<(at + Bolt.headerBytes + Bolt.metaBytes)])) else {
-                throw BoltDamage(page: 0, "it is no meta page")
+                throw BoltDamage(page: 0, "it is not a meta page")
             }
             meta = first
             return try pageBytes(at)
         }
         let overflow = UInt64(pending.rawSpan.littleEndian32(at: at + 12))
         guard nextPage < meta.highWater, overflow < meta.highWater - nextPage else {
-            throw BoltDamage(page: nextPage, "it runs over the end")
+            throw BoltDamage(page: nextPage, "it extends past the end of the file")
         }
         let count = (Int(overflow) + 1) * meta.pageBytes
         guard count <= BoltStream.pageBytesMax else { throw BoltDamage(page: nextPage, "it has \(count) bytes") }
@@ -103,7 +103,7 @@ package struct BoltStream {
         let page = try BoltPage(bytes, id: nextPage)
         nextPage += UInt64(page.overflow) + 1
         guard page.id >= 2 else { return }
-        guard page.isLeaf || page.isBranch else { throw BoltDamage(page: page.id, "flags \(page.flags) where a tree page belongs") }
+        guard page.isLeaf || page.isBranch else { throw BoltDamage(page: page.id, "flags \(page.flags) where a tree page is expected") }
         while tree < trees.count, page.id >= trees[tree].pages.upperBound { try closeTree() }
         let isInTree = tree < trees.count && trees[tree].pages.contains(page.id)
         if isInTree && nextPage > trees[tree].pages.upperBound { throw BoltDamage(page: page.id, "it runs into the next bucket") }
@@ -112,7 +112,7 @@ package struct BoltStream {
         for i in 0..<page.count {
             let (isBucket, key, value) = try page.leafElement(i)
             guard isBucket != isInTree else {
-                throw BoltDamage(page: page.id, isBucket ? "a bucket lies inside a bucket" : "a plain record lies beside the buckets")
+                throw BoltDamage(page: page.id, isBucket ? "unexpected nested bucket" : "the root holds a record that is not a bucket")
             }
             if isInTree {
                 try pair(page, key, value, trees[tree].bucket, visit)
@@ -146,11 +146,11 @@ package struct BoltStream {
             return
         }
         let inner = try BoltPage(inline, id: 0)
-        guard inner.isLeaf else { throw BoltDamage(page: page.id, "bucket \(name) is no leaf") }
+        guard inner.isLeaf else { throw BoltDamage(page: page.id, "bucket \(name) is not a leaf page") }
         order = KeyOrder()
         for i in 0..<inner.count {
             let (isBucket, key, value) = try inner.leafElement(i)
-            guard !isBucket else { throw BoltDamage(page: page.id, "a bucket lies inside a bucket") }
+            guard !isBucket else { throw BoltDamage(page: page.id, "unexpected nested bucket") }
             try pair(inner, key, value, name, visit)
         }
     }

@@ -47,13 +47,13 @@ package struct LogDamage: Error, Equatable, CustomStringConvertible {
         case .malformed(let text): text
         case .syncedDataAfter(let offset): "a damaged record is followed by synced data at byte \(offset)"
         case .identity(let expected, let found): "log of \(found) where \(expected) is expected"
-        case .noIdentity: "no record says whose log it is"
+        case .noIdentity: "the log has no metadata record with its member and cluster IDs"
         case .gap(let after, let found): "entry \(found) follows entry \(after)"
         case .rewritten(let index): "entry \(index) appears again with different content"
         case .missingSegment(let sequence): "segment \(hex16(sequence)) is missing"
         case .noSegments: "there is no log segment"
         case .snapshotNotFound(let index, let term):
-            "the log does not know the snapshot at index \(index), term \(term)"
+            "the log has no record of the snapshot at index \(index), term \(term)"
         case .commitBeyondEnd(let commit, let last): "entries up to \(commit) were committed, the log ends at \(last)"
         }
     }

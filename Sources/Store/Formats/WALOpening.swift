@@ -3,8 +3,8 @@
 import Primitives
 
 extension WALEncoder {
-    /// Writes the identity and the empty snapshot, followed by the entries, the state, and the mark that a snapshot contains all of
-    /// this.
+    /// Encodes the identity and the empty snapshot record, followed by the entries, the hard state, and a record for the snapshot that
+    /// covers them.
     package static func opening(
         _ identity: LogIdentity, _ entries: [LogEntry] = [], _ state: LogState? = nil, snapshot: LogSnapshot? = nil
     ) -> Bytes {

@@ -59,7 +59,7 @@ package struct LogEntry: Equatable, Sendable {
     }
 }
 
-/// What raft must never forget: term, vote and commit index.
+/// Raft's hard state: term, vote and commit index.
 package struct LogState: Equatable, Sendable {
     package var term: Term
     package var vote: MemberID
@@ -72,7 +72,7 @@ package struct LogState: Equatable, Sendable {
     }
 }
 
-/// A mark in the log: a snapshot holds everything up to here. `confState` is an encoded raftpb.ConfState; it is nil in logs of etcd
+/// A snapshot record: a snapshot covers everything up to this index. `confState` is an encoded raftpb.ConfState; it is nil in logs of etcd
 /// 3.4 and in the first record.
 package struct LogSnapshot: Equatable, Sendable {
     package var index: LogIndex
@@ -166,7 +166,7 @@ package struct WALEncoder: Sendable {
         append(.snapshot, payload: nil, to: &buffer)
     }
 
-    /// Follows the checksum record at the beginning of a flush (see `WALTail`). Other readers take it for another mark of the empty
+    /// Follows the checksum record at the beginning of a flush (see `WALTail`). Other readers treat it as another record of the empty
     /// snapshot.
     package mutating func append(_ stamp: LogStamp, to buffer: inout Bytes) {
         append(LogSnapshot(confState: stamp.bytes), to: &buffer)

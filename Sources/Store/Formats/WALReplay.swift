@@ -1,5 +1,5 @@
 // Rebuilds a member's state from its log records: identity, last hard state, and the entries after the snapshot. Segments are fed
-// oldest first and piece by piece, so that only the entries stay in memory.
+// oldest first and chunk by chunk, so that only the entries stay in memory.
 
 import Primitives
 

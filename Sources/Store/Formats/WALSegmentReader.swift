@@ -3,19 +3,19 @@
 //   length word 0, zeros behind      the end
 //   the file ends inside a record,
 //   or the record is bad and one of
-//   its sectors is all zeros         in the last segment: a write that a crash tore (end, to be cut); elsewhere damage
+//   its sectors is all zeros         in the last segment: a torn write (the end; truncate it); elsewhere damage
 //   anything else                    damage
 //
 // Only unsynced data can be torn. A record that looks torn but has synced data behind it is therefore damage: cutting there would
-// drop acknowledged writes. `WALTail` tells the two apart.
+// drop acknowledged writes. `WALTail` distinguishes the two.
 //
-// The caller supplies the segment in pieces, so a segment of any size takes little memory:
+// The caller supplies the segment in chunks, so a segment of any size takes little memory:
 //
 //   next -> a record                                          decode it before the next call
-//   next -> nil, `wanted` a range                             supply those bytes, go on
+//   next -> nil, `wanted` a range                             supply those bytes, continue
 //   next -> nil, `end` set                                    the segment was read
 //
-// Larger pieces are requested only for a record longer than the window, and for the rest of a segment that looks torn.
+// Larger chunks are requested only for a record longer than the window, and for the rest of a segment that looks torn.
 
 import Primitives
 
@@ -163,7 +163,7 @@ package struct WALSegmentReader: Sendable {
             guard shows(zeroEnd..<zeroEnd + 1) else { return nil }
             let seen = windowStart + window.count
             guard isZero(zeroEnd..<seen) else {
-                return try torn(.malformed("data behind the end of the log"), claimedEnd: validEnd)
+                return try torn(.malformed("data after the end of the log"), claimedEnd: validEnd)
             }
             zeroEnd = seen
         }

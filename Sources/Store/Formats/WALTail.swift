@@ -3,14 +3,13 @@
 // Our own log opens every flush with a checksum record, and a flush begins only when the previous one is on disk. A checksum record
 // behind a hole therefore proves that the hole lies in synced data.
 //
-// The bytes behind a hole may also be the middle of a client's value, and a client can write fake records there with matching
-// checksums. A member that took them for real would refuse to start after the next power loss. The log's own records are therefore
-// stamped (`LogStamp`): a number follows the checksum record that was drawn when the log was created and that no answer reveals.
-// Logs of etcd and of our first releases have no stamp; there, a checksum record is believed when the record after it continues its
-// checksum.
+// The bytes after a hole may also be the middle of a client's value, and a client can write fake records there with matching checksums. A
+// member that trusted them would refuse to start after the next power loss. The log's own checksum records are therefore followed by a
+// stamp (`LogStamp`): a random number chosen when the log was created, which no response reveals. Logs of etcd and of Covey's first
+// releases have no stamp; there, a checksum record is trusted if the next record continues its checksum.
 //
-// The length of a record can be damaged, too. The record then proves to be whole when it is read by its own fields, or, without a
-// stamp, when its stated length runs over good records.
+// A record's length can be damaged too. That is detected if the record is complete when parsed by its own fields, or, without a stamp, if
+// its stated length overlaps valid records.
 
 import Primitives
 

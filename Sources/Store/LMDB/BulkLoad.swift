@@ -79,7 +79,7 @@ import Primitives
         if let txn { return unsafe txn }
         if environment.extentBytes() > environment.mapBytes / 2 {
             let grown = try environment.grow()
-            invariant(grown, "nobody reads a store that is being built")
+            invariant(grown, "a store that is being built has no readers")
         }
         let new = unsafe try environment.begin(write: true)
         unsafe txn = new
@@ -108,7 +108,7 @@ import Primitives
         guard fsync(descriptor) == 0 else { throw .failed(call: "fsync", path: folder, code: errno) }
     }
 
-    /// Removes what an interrupted load left. If that fails, creating the folder reports why.
+    /// Removes what an interrupted load left. If that fails, creating the directory reports why.
     private static func remove(_ folder: String) {
         for name in ["data.mdb", "lock.mdb"] { _ = unsafe unlink(folder + "/" + name) }
         _ = unsafe rmdir(folder)

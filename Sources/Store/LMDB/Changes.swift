@@ -6,7 +6,7 @@ import Primitives
 
 extension Environment {
     /// Returns LMDB's error for the first failed change, or success.
-    /// `forgotten`: gets what the batch forgets.
+    /// `forgotten`: receives the batch's compacted tombstones.
     func apply(_ batch: StoreBatch, _ txn: OpaquePointer, _ forgotten: inout Bytes) -> Int32 {
         let bytes = batch.bytes.rawSpan
         for operation in batch.operations {
@@ -31,7 +31,7 @@ extension Environment {
         return unsafe write(txn, table, key, value, append ? UInt32(MDB_APPEND) : 0)
     }
 
-    /// LMDB makes room in its page, and the value and its checksum are written there.
+    /// Reserves space in LMDB's page, and writes the value and its checksum directly into it.
     private func write(_ txn: OpaquePointer, _ table: StoreTable, _ key: RawSpan, _ value: RawSpan, _ flags: UInt32) -> Int32 {
         unsafe withValue(key) { name in
             guard hasSums else { return unsafe withValue(value) { unsafe mdb_put(txn, dbi(table), &name, &$0, flags) } }

@@ -14,7 +14,7 @@ package enum DefragmentationError: Error, Equatable, Sendable, CustomStringConve
     case notEnoughSpace(freeBytes: UInt64, neededBytes: UInt64)
     /// The store was closed or replaced by a snapshot.
     case cancelled
-    /// The copy failed and was removed. The store goes on with its old file.
+    /// The copy failed and was removed. The store continues with its old file.
     case copyFailed(StoreError)
     /// The store has stopped and commits nothing more.
     case storeFailed(StoreError)
@@ -88,7 +88,7 @@ final class Defragmentation {
             if case .fail(let errno) = Failpoint.storeDefragCopy.hit() { throw .failed(call: "write", path: copyPath, code: errno) }
             while copy.mapBytes < max(source.mapBytes, 2 * source.extentBytes()) {
                 let hasGrown = try copy.grow()
-                invariant(hasGrown, "nobody reads the copy before it replaces the store")
+                invariant(hasGrown, "the copy has no readers before it replaces the store")
             }
             let txn = unsafe try copy.begin(write: true)
             do throws(StoreError) {

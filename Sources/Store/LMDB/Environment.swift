@@ -17,11 +17,11 @@ package struct StoreOptions: Sendable {
     package var operationsPerCommitMax = 10_000
     /// With more waiting bytes than this, `isBacklogged` is true.
     package var backlogBytesMax = 64 << 20
-    /// A smaller file of a saved index is used for one start. To make the index anew takes no longer than to keep it in use.
+    /// A saved index smaller than this is used for one start only, because rebuilding it costs no more than keeping it valid.
     package var keptIndexBytesMin = 32 << 20
     /// How much a defragmentation copies between two commits.
     package var defragmentationSliceBytes = 4 << 20
-    /// Is told what reads find to be damaged.
+    /// Receives the damage that reads detect.
     package var damage = DamageWatch()
 
     package init() {}
@@ -44,14 +44,14 @@ package struct StoreOptions: Sendable {
     let damage: DamageWatch
 
     private struct Gate: ~Copyable {
-        /// The number of the state that each reader sees.
+        /// The transaction ID that each active reader sees.
         var states: [Int] = []
         var idle: [Reader] = []
         var mapBytes: Int
     }
     private let gate: Mutex<Gate>
 
-    /// Opens the environment in an existing folder, or creates it there. `sums`: whether a new one gets checksums.
+    /// Opens the environment in an existing directory, or creates it there. `sums`: whether a new one gets checksums.
     /// `fileName`: a data file other than the usual one, which gets a lock file of its own.
     init(
         _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageWatch = DamageWatch(), flags: UInt32 = 0,
@@ -77,7 +77,7 @@ package struct StoreOptions: Sendable {
             switch code {
             case MDB_INVALID: throw .foreign(path: file)
             case MDB_VERSION_MISMATCH: throw .foreign(path: file)
-            case MDB_CORRUPTED: throw .damaged(path: file, what: "LMDB calls it corrupted")
+            case MDB_CORRUPTED: throw .damaged(path: file, what: "LMDB reports MDB_CORRUPTED")
             default: try check(code, "open", path)
             }
             try check(unsafe mdb_env_stat(made, &stat), "stat", path)
@@ -211,10 +211,10 @@ package struct StoreOptions: Sendable {
 
     var mapBytes: Int { gate.withLock { $0.mapBytes } }
 
-    /// The oldest state that is still being read.
+    /// The transaction ID of the oldest active reader.
     var oldestReader: Int? { gate.withLock { $0.states.min() } }
 
-    /// Doubles the map. False when somebody is reading. There must be no open write transaction.
+    /// Doubles the map. Returns false if a reader is active. There must be no open write transaction.
     func grow() throws(StoreError) -> Bool {
         try gate.withLock { gate throws(StoreError) in
             guard gate.states.isEmpty else { return false }

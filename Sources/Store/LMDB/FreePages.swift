@@ -24,7 +24,7 @@ extension Environment {
             let list = unsafe span(value)
             let count = number(list, 0)
             guard count >= 0, list.byteCount >= (count + 1) * MemoryLayout<Int>.size else {
-                throw .damaged(path: path, what: "its list of free pages is cut short")
+                throw .damaged(path: path, what: "its list of free pages is truncated")
             }
             guard body(unsafe number(span(key), 0), list, count) else { return }
             code = unsafe mdb_cursor_get(cursor, &key, &value, MDB_NEXT)
@@ -32,8 +32,8 @@ extension Environment {
         if code != MDB_NOTFOUND { throw .failed(call: "list free pages", path: path, code: code) }
     }
 
-    /// The size of the pages freed since the oldest state that somebody has been reading for longer than a commit, and that state.
-    /// The file grows because these pages cannot be reused.
+    /// The size of the pages that a long-lived reader (one older than the last commit) keeps from being reused, and that reader's
+    /// transaction ID. These pages make the file grow.
     func pinnedBytes() throws(StoreError) -> (bytes: Int, state: Int) {
         guard let oldest = oldestReader else { return (0, 0) }
         let txn = unsafe try begin(write: false)

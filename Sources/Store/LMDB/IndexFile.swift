@@ -1,7 +1,7 @@
-// The file of a saved index, beside the store that it belongs to. It begins with a number that the store knows (`IndexMark`), and each
-// portion has a checksum. So it need not be synced: what a loss of power leaves of it is recognised, and so is the file of another store.
+// The file of a saved index, in the store's directory. It starts with an ID that the store also records (`IndexMark`), and each chunk has a
+// checksum. The file therefore needs no sync: both a file torn by a power loss and the file of another store are detected.
 //
-//     portion = { their number u64 LE, their crc32c u64 LE, the bytes }
+//     chunk = { byte count u64 LE, crc32c u64 LE, the bytes }
 
 import CLinux
 import Glibc
@@ -9,7 +9,7 @@ import Linux
 import MVCC
 import Primitives
 
-// Safe to share: only one thread has it at a time. Who is done with it hands it on.
+// Safe to share: one thread at a time uses the file, and then hands it to the next.
 package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Sendable {
     let number: Bytes
     private var path: String
@@ -40,7 +40,7 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
 
     static func create(_ folder: String) throws(StoreError) -> IndexFile {
         let path = newPath(folder)
-        // Somebody may still write another one, which nobody will use.
+        // An abandoned save may still be writing to a file of this name.
         _ = unsafe unlink(path)
         let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_EXCL, 0o600)
         guard descriptor >= 0 else { throw .failed(call: "create", path: path, code: errno) }
@@ -50,7 +50,7 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
         return file
     }
 
-    /// The system keeps hundreds of megabytes in memory and then writes them at once, which others would feel.
+    /// Start writeback this often. Otherwise the kernel would flush hundreds of megabytes at once and delay other writes.
     private static let writebackBytes = 8 << 20
 
     package func write(_ bytes: RawSpan) {
@@ -70,23 +70,23 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
         var done = 0
         while failure == nil && done < bytes.byteCount {
             let rest = bytes.extracting(done..<bytes.byteCount)
-            // It reads `rest` and keeps nothing.
+            // `write` only reads the buffer and does not retain it.
             let count = unsafe rest.withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress, $0.count) }
             if count >= 0 { done += count } else if errno != EINTR { failure = .failed(call: "write", path: path, code: errno) }
         }
     }
 
-    /// Everything is written. Removes the file if something could not be.
+    /// Call this after the last write. If a write failed, removes the file and throws.
     package func finish() throws(StoreError) {
         guard let failure else { return }
         giveUp()
         throw failure
     }
 
-    /// For a file that nobody will use.
+    /// Removes a file that will not be used.
     package func giveUp() { _ = unsafe unlink(path) }
 
-    /// It takes the place of the one before.
+    /// Replaces the previous saved index with this file.
     func publish(in folder: String) throws(StoreError) {
         let place = IndexFile.path(folder)
         guard unsafe rename(path, place) == 0 else { throw .failed(call: "rename", path: path, code: errno) }
@@ -95,7 +95,7 @@ package final class IndexFile: SavedIndexWriter, SavedIndexReader, @unchecked Se
 
     // MARK: Reading
 
-    /// Nil when there is no file with this number.
+    /// Nil if there is no file with this ID.
     static func open(_ folder: String, number: Bytes) -> IndexFile? {
         let path = path(folder)
         let descriptor = unsafe covey_open(path, O_RDONLY, 0)

@@ -1,19 +1,19 @@
-// What the store says about the saved index that lies beside it. It is in the same transactions as the data, so that it is true whatever is
-// left after a crash, and in any copy:
+// The store's record of its saved index. It is written in the same transactions as the data, so it is correct after any crash and in any
+// copy of the store:
 //
-//     covey.index           the index's own number, and the number of the last transaction
-//     covey.forgotten.N     what transaction N has forgotten since the index was saved (`StoreBatch.forget`)
+//     covey.index           the index's ID, and the ID of the last transaction
+//     covey.forgotten.N     the tombstones that transaction N compacted after the index was saved (`StoreBatch.forget`)
 //
-// An older program commits without these, and the numbers no longer fit. Then the index is useless from there on.
+// An older release commits without updating these records. The transaction ID then no longer matches, which invalidates the index.
 
 import CLMDB
 import Glibc
 import Primitives
 
 enum IndexMark {
-    /// For the owner of the store, who writes it.
+    /// The state of the saved index, as the store's writer tracks it.
     enum State {
-        /// Perhaps there is one from before, which nobody has used. The next commit ends that.
+        /// An earlier saved index may exist but was not adopted. The next commit removes it.
         case unused
         case none
         case kept(Bytes)
@@ -30,9 +30,9 @@ enum IndexMark {
 
     // MARK: Reading
 
-    /// The number of the index that fits the store's present state.
+    /// The ID of the saved index that is valid for the store's current state; nil if there is none.
     static func number(_ environment: Environment) throws(StoreError) -> Bytes? {
-        // A reader's number is that of the last commit.
+        // A read transaction has the ID of the last commit.
         let txn = unsafe try environment.begin(write: false)
         defer { unsafe mdb_txn_abort(txn) }
         let dbi = unsafe try environment.main(txn)
@@ -45,7 +45,7 @@ enum IndexMark {
         return unsafe found == text(number, txn) ? number : nil
     }
 
-    /// What was forgotten since that index was saved.
+    /// The tombstones compacted since the index was saved.
     static func forgotten(_ environment: Environment) throws(StoreError) -> Bytes {
         let txn = unsafe try environment.begin(write: false)
         defer { unsafe mdb_txn_abort(txn) }
@@ -58,7 +58,7 @@ enum IndexMark {
         return forgotten
     }
 
-    /// Calls `body` for each record of what was forgotten, until it returns an error. It may delete the record.
+    /// Calls `body` for each record of compacted tombstones, until it returns an error. `body` may delete the record.
     private static func eachForgotten(
         _ txn: OpaquePointer, _ dbi: MDB_dbi, _ body: (_ cursor: OpaquePointer?, _ value: MDB_val) -> Int32
     ) -> Int32 {
@@ -84,7 +84,7 @@ enum IndexMark {
 
     // MARK: Writing
 
-    /// Each transaction comes through here before it is committed.
+    /// Updates the records. Every write transaction calls this before it commits.
     static func note(_ state: State, forgotten: Bytes, _ environment: Environment, _ txn: OpaquePointer) -> Int32 {
         guard let dbi = unsafe try? environment.main(txn) else { return MDB_CORRUPTED }
         switch state {
@@ -99,7 +99,7 @@ enum IndexMark {
         }
     }
 
-    /// The index with this number takes the place of the one before.
+    /// Records that the saved index with this ID replaces the previous one.
     static func begin(_ number: Bytes, _ environment: Environment) throws(StoreError) {
         let txn = unsafe try environment.begin(write: true)
         do throws(StoreError) {

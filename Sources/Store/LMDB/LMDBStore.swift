@@ -54,8 +54,8 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Removes what an interrupted defragmentation has left. The caller must hold the lock of the data directory.
     package static func removeUnfinishedCopy(_ path: String) throws(StoreError) { try Defragmentation.removeCopy(in: path) }
 
-    /// No read passes the free list or the list of tables completely, and LMDB aborts in a commit if they are damaged. Nobody may be
-    /// writing to the store.
+    /// Validates the free list and the list of tables. Ordinary reads never traverse them completely, and LMDB aborts during a commit if
+    /// they are damaged. The store must have no writer.
     package static func checkBookkeeping(_ path: String) throws(StoreError) {
         let pages = try StorePages(path + "/" + Environment.dataFile, bypassingCache: false)
         do throws(PageDamage) {
@@ -85,7 +85,8 @@ package final class LMDBStore: OrderedStore, Sendable {
         }
     }
 
-    /// The same for threads that read one piece after the other, and would never leave the store a moment in which to grow.
+    /// Like `view`, but first waits up to 100 ms if the map must grow. For threads that open views back to back, which would otherwise
+    /// never leave the store without readers.
     package func patientView() -> any StoreView {
         var patience = 100
         while patience > 0, committer.waitsForReaders.load(ordering: .relaxed) {
@@ -95,7 +96,7 @@ package final class LMDBStore: OrderedStore, Sendable {
         return view()
     }
 
-    /// The same for those that have another way; nil while the store waits for that moment.
+    /// Like `view`, but returns nil while the map is waiting to grow. For callers that have a fallback.
     package func modestView() -> (any StoreView)? { committer.waitsForReaders.load(ordering: .relaxed) ? nil : view() }
 
     package func submit(_ batch: StoreBatch) {
@@ -113,7 +114,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// Releases the pages of the file that were read into memory. Runs on the store's thread.
     package func letGoOfPages() { committer.queue.push(.letGoOfPages) }
 
-    /// Gives memory back to the system between two commits. One more thread at work might take the member's processor.
+    /// Frees memory on the store's thread, between two commits. An additional thread could compete with the member's thread for a CPU.
     package func free(_ memory: consuming LargeMemory) { committer.queue.push(.free(SpentMemory(memory))) }
 
     /// Reports how long each commit took, in nanoseconds. The observer is called on the store's thread.
@@ -126,7 +127,7 @@ package final class LMDBStore: OrderedStore, Sendable {
 
     // MARK: The saved index
 
-    /// Keeps what `body` writes about the present state for the next start. Nothing may be on its way to the disk.
+    /// Saves what `body` writes as the index for the next start. No batch may be pending.
     package func saveIndex(_ body: (any SavedIndexWriter) -> Void) throws(StoreError) {
         let file = try beginIndex()
         body(file)
@@ -134,22 +135,22 @@ package final class LMDBStore: OrderedStore, Sendable {
         try committer.use(file)
     }
 
-    /// For an index that is written while the store is in use. Any thread may write it, and then has to finish it.
+    /// Creates the file for an index that is saved while the store is in use. Any thread may write it, and must then call `finish`.
     package func beginIndex() throws(StoreError) -> IndexFile { try IndexFile.create(path) }
 
-    /// Everything up to the revision that was saved must be submitted. Calls `done` on the store's thread, and from then on keeps what the
-    /// index needs.
+    /// Adopts a saved index and maintains it from then on. Everything up to the saved revision must have been submitted. Calls `done` on
+    /// the store's thread.
     package func use(_ index: IndexFile, _ done: @escaping @Sendable (StoreError?) -> Void) { committer.queue.push(.index(index, done)) }
 
     package func savedIndex() -> SavedIndexFile? {
-        // Whatever is wrong with the file, the index can be made from the revisions.
+        // Errors are ignored, because the index can always be rebuilt from the revisions.
         guard let number = try? IndexMark.number(environment), let file = IndexFile.open(path, number: number),
             let forgotten = try? IndexMark.forgotten(environment)
         else { return nil }
         return SavedIndexFile(file, forgotten: forgotten)
     }
 
-    /// The next start makes the index from all revisions. For a store that is not open.
+    /// Makes the next start rebuild the index from all revisions. The store must not be open.
     package static func removeSavedIndex(_ path: String) { IndexFile.remove(path) }
 
     package func keepSavedIndex() -> Bool {
@@ -166,7 +167,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     package var openReads: Int { committer.environment.openReads }
     package var usedBytes: Int { committer.used.load(ordering: .relaxed) }
 
-    /// The size of freed pages that cannot be reused yet, because somebody still reads an older state.
+    /// The size of freed pages that cannot be reused yet, because a reader still holds an older transaction.
     package var pinnedBytes: Int { committer.pinnedBytes }
 
     /// How much memory the uncommitted batches take.
@@ -183,7 +184,7 @@ package final class LMDBStore: OrderedStore, Sendable {
     /// What reads have found to be damaged since the store was opened.
     package var damage: [StoreDamage] { environment.damage.seen }
 
-    /// For looking through the store while it is in use.
+    /// Returns a scrubber, which verifies the store while it is in use.
     package func scrub() throws(StoreError) -> StoreScrub { try StoreScrub(environment) }
 
     /// The error that stopped the store; nil while it works.
@@ -199,7 +200,7 @@ package final class LMDBStore: OrderedStore, Sendable {
 /// The defragmentation requests of a store. It belongs to the store's thread.
 private struct DefragmentationRequests {
     var pass: Defragmentation?
-    /// Answered when `pass` ends.
+    /// Called when `pass` ends.
     var active: [LMDBStore.DefragmentationCompletion] = []
     var waiting: [LMDBStore.DefragmentationCompletion] = []
 
@@ -249,11 +250,11 @@ private final class Committer: Sendable {
     let committed = Atomic<UInt64>(0)
     let allocated = Atomic<Int>(0)
     let used = Atomic<Int>(0)
-    /// After the last commit: the size of pages that cannot be reused, and the state that keeps them.
+    /// As of the last commit: the size of the pages that cannot be reused, and the ID of the read transaction that pins them.
     private let pinned = Atomic<Int>(0)
     private let pinnedState = Atomic<Int>(0)
     let index = Mutex(IndexMark.State.unused)
-    /// The map can only grow while nobody reads.
+    /// Set while the committer waits for all readers to finish, because the map can only grow without readers.
     let waitsForReaders = Atomic<Bool>(false)
     let failure = Mutex<StoreError?>(nil)
     let commitObserver = Mutex(CommitObserver())
@@ -270,7 +271,7 @@ private final class Committer: Sendable {
 
     var isBacklogged: Bool { queuedBytes.load(ordering: .relaxed) >= options.backlogBytesMax }
 
-    /// Read at each write. When nobody is reading it costs one load.
+    /// Queried for every write. Without pinned pages it costs one atomic load.
     var pinnedBytes: Int {
         let bytes = pinned.load(ordering: .relaxed)
         guard bytes > 0, let oldest = environment.oldestReader, oldest <= pinnedState.load(ordering: .relaxed) else { return 0 }
@@ -278,7 +279,7 @@ private final class Committer: Sendable {
     }
 
     func noteSizes() {
-        guard let txn = unsafe try? environment.begin(write: false) else { return }  // sizes are shown, nothing depends on them
+        guard let txn = unsafe try? environment.begin(write: false) else { return }  // the sizes are only reported, so a failure is harmless
         unsafe used.store(environment.usedBytes(txn), ordering: .relaxed)
         unsafe mdb_txn_abort(txn)
         allocated.store(environment.allocatedBytes(), ordering: .relaxed)
@@ -396,8 +397,8 @@ private final class Committer: Sendable {
             try use(file)
             return nil
         } catch {
-            // The index is only a help, but a store whose commit has failed is not written to any more. A full map is no such failure:
-            // it grows with the next batch.
+            // The saved index is optional, but after any failed commit the store must not be written again. A full map is the exception: it
+            // grows with the next batch.
             if case .failed(call: "commit", _, let code) = error, code != MDB_MAP_FULL { failure.withLock { $0 = error } }
             return error
         }
@@ -451,7 +452,7 @@ private final class Committer: Sendable {
         return code
     }
 
-    /// The map is full: waits for the readers, who finish at the end of their turn, and doubles it.
+    /// Doubles a full map. Waits for the readers, which finish at the end of their loop iteration.
     private func grow() throws(StoreError) {
         if case .fail(let errno) = Failpoint.storeGrow.hit() {
             throw .failed(call: "grow", path: environment.path, code: errno)

@@ -8,13 +8,13 @@ import Primitives
 package final class LMDBView: StoreView {
     private let environment: Environment
     private let reader: Reader
-    /// If false, the reader belongs to somebody who keeps it longer than this view.
+    /// False if the reader is borrowed from an owner that outlives this view.
     private let ownsReader: Bool
-    /// After this many look-ups, the next record is tried first. Keys written one after the other are read this way, and such a
-    /// step costs a tenth of a search. A view with a single look-up never tries.
+    /// The number of lookups until the view tries the cursor's next record before searching. That finds consecutively written keys at a
+    /// tenth of the cost of a search. A view with a single lookup never tries it.
     private var step = 1
     private static let stepsAfterMiss = 16
-    /// The last keys that were looked up together are no neighbours.
+    /// Whether the keys of the last batched lookup were not adjacent.
     private var isScattered = false
     private var finder: (table: StoreTable, finder: RecordFinder?)?
     private static let foundTogetherMin = 4
@@ -52,7 +52,7 @@ package final class LMDBView: StoreView {
         body(reader.content(table, key, unsafe span(value)))
     }
 
-    /// Neighbours are read one after the other, and others found together.
+    /// Reads adjacent keys by advancing the cursor, and scattered keys with a `RecordFinder`.
     package func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void) {
         invariant(keyBytes > 0 && keyBytes < LongKeys.prefixBytes, "keys of \(keyBytes) bytes are looked up together")
         let cursor = unsafe reader.takeCursor(table)
@@ -168,7 +168,7 @@ package final class LMDBView: StoreView {
     private var checkedPath: [Int] = []
     /// Only for revisions: the other tables are always walked completely.
     private let finder: RecordFinder?
-    /// Turns an address into that of its page. Zero if the store's pages are larger than the system's, and so are not aligned.
+    /// Masks an address down to the start of its page. Zero if the store's pages are larger than the system's, and so are not aligned.
     private let pageMask: UInt
     private var pairs: [LongKeys.Pair] = []
     private var nextPair = 0
@@ -177,13 +177,13 @@ package final class LMDBView: StoreView {
     private var walkedBytes = 0
     private var isLong = false
     private var leaves: LeavesAhead?
-    /// Up to where the system was asked to read the file.
+    /// The end of the address range for which read-ahead has been requested.
     private var awaited: UInt = 0
 
-    /// Longer walks release the pages they have passed, and have the following ones read.
+    /// A scan that reads more than this releases the pages it has passed, and prefetches the following ones.
     private static let residentBytesMax = 16 << 20
     private static let aheadBytes: UInt = 16 << 20
-    /// A walk that has come so far will probably go on.
+    /// Read-ahead starts after this many bytes, because the scan will then probably continue.
     private static let shortBytes = 1 << 20
 
     init(_ reader: Reader, _ table: StoreTable, from: Bytes) {
@@ -200,8 +200,8 @@ package final class LMDBView: StoreView {
         if isLong { releasePages() }
     }
 
-    /// In a walk through everything, the mapped pages would count as this process's memory. They stay in the system's cache, from
-    /// where later reads get them.
+    /// Unmaps the pages already scanned, which would otherwise count as this process's resident memory. They stay in the page cache for
+    /// later reads.
     private func releasePages() {
         let page = UInt(sysconf(Int32(_SC_PAGESIZE)))
         let start = touched.low / page * page
@@ -213,14 +213,14 @@ package final class LMDBView: StoreView {
         walkedBytes = 0
     }
 
-    /// Values with pages of their own mostly follow each other in the file; steps back are to pages that were used again. The system itself
-    /// reads 128 KiB around a missing page, and the walk would wait for each of them.
+    /// Prefetches overflow pages. They are mostly sequential in the file, apart from backward jumps to reused pages. The kernel's own
+    /// read-ahead is only 128 KiB around a fault, so the scan would wait for each such block.
     private func readAhead(_ place: UInt) {
         guard place + TableWalk.aheadBytes / 2 > awaited else { return }
         let isNear = place < awaited + TableWalk.aheadBytes
         let start = isNear ? awaited : place / TableWalk.aheadBytes * TableWalk.aheadBytes
         awaited = start + TableWalk.aheadBytes
-        // After a leap, nobody knows yet whether the walk goes on from there.
+        // After a jump it is not known yet whether the scan continues from there.
         if isNear, let first = unsafe UnsafeMutableRawPointer(bitPattern: start) {
             _ = unsafe madvise(first, Int(TableWalk.aheadBytes), MADV_WILLNEED)
         }
@@ -264,7 +264,7 @@ package final class LMDBView: StoreView {
         return body(found, content)
     }
 
-    /// LMDB would skip the page of the first record if that record is hidden.
+    /// Checks the path to the first record, because LMDB would skip its page if damage hides that record.
     private func checkStart() -> Bool {
         let start = from
         return checkPath(to: start.rawSpan)

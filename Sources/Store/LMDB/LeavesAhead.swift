@@ -1,5 +1,5 @@
-// Has the system read the pages that a long walk will come to. Pages are used again in any order, so neighbours in a table are all over the
-// file, and the walk would wait for the disk at each of them. The branches above say which leaves follow.
+// Prefetches the leaf pages that a long scan will reach. LMDB reuses pages in any order, so adjacent leaves are scattered over the file,
+// and the scan would wait for the disk at each one. The branch pages list which leaves come next.
 
 import CLMDB
 import Glibc
@@ -7,23 +7,23 @@ import MVCC
 import Primitives
 
 final class LeavesAhead {
-    /// These 16 MiB keep a disk busy.
+    /// 4,096 pages (16 MiB) in flight keep a disk busy.
     private static let most = 4_096
     private static let atOnce = 1_024
 
     private let finder: RecordFinder
     private var path: [(page: Int, next: Int)]
-    /// How many leaves the walk has not come to yet.
+    /// The number of prefetched leaves that the scan has not reached yet.
     private var ahead = 0
     private var page: UInt = 0
 
-    /// `key`: where the walk is.
+    /// `key`: the scan's current position.
     init(_ finder: RecordFinder, _ key: RawSpan) {
         self.finder = finder
         path = key.byteCount >= 8 ? finder.path(to: key) : []
     }
 
-    /// The walk has come to a record.
+    /// Called for each record that the scan reaches, with its address.
     func come(to place: UInt) {
         let page = place / UInt(finder.pageBytes)
         if page == self.page { return }

@@ -3,7 +3,7 @@
 //
 //   list = { key bytes u32 LE, value bytes u32 LE, key, value }...
 //
-// Members that mend each other's stores exchange records in the same form.
+// Members use the same encoding to exchange records when they repair a store.
 //
 // A record whose key has exactly `prefixBytes` is always such a list, so the order of the table remains the order of keys.
 
@@ -17,7 +17,7 @@ enum LongKeys {
         var value: Bytes
     }
 
-    /// Ends where the list is not one.
+    /// Stops at the first malformed entry.
     static func decode(_ list: RawSpan) -> [Pair] {
         var pairs: [Pair] = []
         var offset = 0

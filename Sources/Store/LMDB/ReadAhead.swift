@@ -1,5 +1,5 @@
-// Reads through a large store on a thread of its own, while the caller works on what was read before. There are two pieces at a time: one
-// is being taken, and the other one is being made, or waits until the caller is done.
+// Reads a large store on a separate thread while the caller processes what was read before. At most two chunks exist at a time: the one
+// being processed, and the next one.
 
 import Linux
 import MVCC
@@ -11,7 +11,7 @@ final class ReadAhead<Reader: PieceReader>: Sendable {
     private let pieces = BlockingQueue<Reader.Piece>()
     private let isOver = Atomic<Bool>(false)
 
-    /// How long the caller sleeps at a time.
+    /// The longest wait, in nanoseconds, between two calls of `waiting`.
     private static var patience: UInt64 { 5_000_000 }
 
     func run(_ reader: Reader, _ store: LMDBStore, waiting: () -> Void, _ take: (Reader.Piece) -> Bool) {
@@ -25,7 +25,7 @@ final class ReadAhead<Reader: PieceReader>: Sendable {
             for piece in some where goesOn { goesOn = take(piece) }
         }
         isOver.store(true, ordering: .relaxed)
-        // The thread may wait until the last piece is done.
+        // The thread may be blocked until the last chunk is taken.
         _ = pieces.takeWaiting()
         thread.join()
     }

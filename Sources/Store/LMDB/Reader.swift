@@ -1,20 +1,20 @@
-// A read transaction with a cursor for each table. It is renewed instead of created anew, so that opening a view costs no
+// A read transaction with a cursor for each table. It is renewed instead of created again, so that opening a view costs no
 // allocation inside LMDB.
 
 import CLMDB
 import MVCC
 import Primitives
 
-// Used by one view, so by one thread, at a time; the environment's gate hands it from one to the next.
+// Safe to share: one view, and so one thread, uses a reader at a time. The environment's pool hands it to the next.
 @safe final class Reader: @unchecked Sendable {
     @safe let txn: OpaquePointer
     private let tables: [MDB_dbi]
     private let path: String
     private let hasSums: Bool
     private let damage: DamageWatch
-    /// It outlives its readers.
+    /// The environment outlives its readers.
     private unowned let environment: Environment
-    /// For a reader that passes nothing on once it has met damage; others leave it to the watch.
+    /// If set, damage only sets `hasMetDamage` and is not reported. The caller must then discard what it has read.
     var isWary = false
     private(set) var hasMetDamage = false
     /// A cursor is removed from here while it is in use, so that a scan within a scan gets its own.
@@ -31,7 +31,7 @@ import Primitives
         cursors = unsafe .init(repeating: nil, count: StoreTable.allCases.count)
     }
 
-    /// The number of the state that this reader sees.
+    /// The ID of the transaction that this reader sees.
     var state: Int { Int(unsafe mdb_txn_id(txn)) }
 
     func renew() -> Bool { unsafe mdb_txn_renew(txn) == MDB_SUCCESS }
@@ -51,7 +51,7 @@ import Primitives
         unsafe mdb_txn_abort(txn)
     }
 
-    /// For this state; nil for an empty table.
+    /// A finder for this transaction; nil for an empty table.
     func finder(_ table: StoreTable) -> RecordFinder? {
         guard let main = unsafe try? environment.main(txn) else { return nil }
         return unsafe RecordFinder(
@@ -67,7 +67,7 @@ import Primitives
         return Int(stat.ms_entries)
     }
 
-    /// For damage other than a wrong checksum. Returns only if the watch does.
+    /// Reports damage other than a checksum mismatch. The damage handler may not return.
     func reportDamage(_ what: String) {
         hasMetDamage = true
         if !isWary { damage.found(StoreDamage(path, what: what)) }
@@ -105,14 +105,14 @@ import Primitives
         return damaged(table, key, stored)
     }
 
-    /// The same for a record that can be looked up once more; nil when its checksum does not fit.
+    /// Like `content`, but returns nil on a checksum mismatch. For a record that the caller can look up again.
     @inline(__always)
     @_lifetime(copy stored)
     func intact(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan? {
         hasSums ? RecordSum.opened(table, key, stored) : stored
     }
 
-    /// Returns what is there, if the watch lets anybody see it.
+    /// Reports the damage. Returns the damaged bytes if the damage handler returns.
     @inline(never)
     @_lifetime(copy stored)
     private func damaged(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan {
@@ -121,8 +121,8 @@ import Primitives
         return stored.extracting(first: max(0, stored.byteCount - RecordSum.byteCount))
     }
 
-    /// Reading an open store fails only when memory has run out or the file was damaged meanwhile. No honest answer is possible
-    /// then.
+    /// Reading an open store fails only if memory has run out or the file was damaged meanwhile. No correct response is possible then, so
+    /// the process ends.
     func mustSucceed(_ code: Int32, _ call: String) {
         if code == MDB_SUCCESS { return }
         let error = StoreError.failed(call: call, path: path, code: code)

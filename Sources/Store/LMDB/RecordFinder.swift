@@ -1,16 +1,15 @@
-// Finds many records of a table together. LMDB finds one after the other and waits for memory several times each: for a page of the tree,
-// for the keys on it, for the page below. Here sixteen searches go down the tree side by side, so that the processor fetches the pages of
-// the others while it looks through one:
+// Looks up many records of a table at once. LMDB looks up one at a time, with several cache misses each: the tree page, its keys, the child
+// page. Here sixteen searches descend the tree interleaved, so that the CPU prefetches the pages of the others while it searches one:
 //
-//     root      16 searches, ask for 16 pages
-//     branch    16 searches, a step of each at a time, ask for 16 pages
-//     leaf      16 searches, ask for 16 values
+//     root      16 searches, prefetch 16 pages
+//     branch    16 searches, one step of each at a time, prefetch 16 pages
+//     leaf      16 searches, prefetch 16 values
 //
-// It is only a quicker way. What it does not find is looked up by LMDB, so it has to be careful but not complete.
+// This is only an optimization. LMDB looks up whatever the finder misses, so the finder must be safe but need not be complete.
 //
-// This file reads LMDB's map on its own (`StorePages` describes the pages). What makes it sound: the map stays where it is while there is
-// a reader, pages that a reader can see do not change, and each number from a page is compared with the size of the page or of the file
-// before it becomes an address.
+// This file reads LMDB's memory map directly. `StorePages` describes the pages, and `LMDBVersion` ensures that they have that layout. It is
+// safe because the map does not move while a reader exists, pages visible to a reader do not change, and every number read from a page is
+// bounds-checked against the page or the file before it becomes an address.
 
 import CLMDB
 import Glibc
@@ -18,7 +17,7 @@ import MVCC
 import Primitives
 
 @safe struct RecordFinder {
-    /// How many searches take place together.
+    /// The number of interleaved searches.
     static let most = 16
 
     private static let headBytes = 16
@@ -26,8 +25,8 @@ import Primitives
     private static let valueIsElsewhere: UInt16 = 1
     private static let treeBytes = 48
     private static let lineBytes = 64
-    /// The processor cannot fetch sixteen whole values at once. It is asked for the rest of each while the one before is read, and goes on
-    /// by itself with longer ones.
+    /// The CPU cannot prefetch sixteen whole values at once. The first cache lines of each are prefetched early, and the rest while the
+    /// previous value is read. The hardware prefetcher takes over for longer values.
     private static let firstLines = 2
     private static let linesMost = 24
     /// The map begins at a multiple of this.
@@ -41,7 +40,7 @@ import Primitives
         var valueBytes = -1
         /// Where the record is on its page.
         var place = -2
-        /// The children among which it goes on, while the searches take their steps together.
+        /// The range of children that the interleaved binary search has narrowed down to.
         var low = 0
         var high = 0
     }
@@ -58,7 +57,7 @@ import Primitives
         let name = Bytes(table.bucketName.utf8)
         let code = unsafe withValue(name.rawSpan) { key in unsafe mdb_get(txn, main, &key, &record) }
         guard code == MDB_SUCCESS, let tree = unsafe record.mv_data, unsafe record.mv_size == RecordFinder.treeBytes else { return nil }
-        // A store from a machine with larger pages has them in places where they cannot be recognised.
+        // A store from a machine with larger pages is not aligned to its page size, so the start of a page cannot be computed.
         guard pageBytes <= RecordFinder.systemPageBytes else { return nil }
         // The record is on a page, and each page begins with its number.
         let place = Int(bitPattern: tree) & (pageBytes - 1)
@@ -73,11 +72,11 @@ import Primitives
         guard root > 1, root < pageCount, depth > 0, depth < 32 else { return nil }
     }
 
-    /// Finds keys of one length, at most `most`. `body` gets the number of each and what is stored, or nil if LMDB has to look it up.
-    /// True when most of them are neighbours.
+    /// Looks up at most `most` keys of equal length. `body` receives each key's position and its stored bytes, or nil if LMDB must look it
+    /// up. Returns true if most of the records are adjacent.
     func find(_ keys: RawSpan, each keyBytes: Int, _ body: (Int, RawSpan?) -> Void) -> Bool {
         let count = keys.byteCount / keyBytes
-        invariant(count <= RecordFinder.most && keyBytes >= 8, "so many keys are found together")
+        invariant(count <= RecordFinder.most && keyBytes >= 8, "a batched lookup has at most 16 keys of at least 8 bytes")
         var searches = InlineArray<16, Search>(repeating: Search(page: root * pageBytes, prefix: 0))
         for i in 0..<count {
             searches[i].prefix = unsafe keys.unsafeLoadUnaligned(fromByteOffset: i &* keyBytes, as: UInt64.self).bigEndian
@@ -107,7 +106,7 @@ import Primitives
         return neighbours > count / 2
     }
 
-    /// Each step of a binary search waits for memory. While one search waits for its next key, the others compare theirs.
+    /// Each step of a binary search has a cache miss. While one search waits for its next key, the others compare theirs.
     private func descendTogether(_ searches: inout InlineArray<16, Search>, _ count: Int, _ keys: RawSpan, _ keyBytes: Int) {
         for i in 0..<count {
             let page = searches[i].page
@@ -148,7 +147,7 @@ import Primitives
         return (lower &- RecordFinder.headBytes) / 2
     }
 
-    /// Where a node begins, from the start of the page. Its head and its key are on the page.
+    /// The offset of a node within its page; nil unless its header and its key lie inside the page.
     private func node(_ page: Int, _ i: Int) -> Int? {
         let offset = Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))
         guard offset >= RecordFinder.headBytes, offset & 1 == 0, offset &+ 8 <= pageBytes else { return nil }
@@ -179,7 +178,7 @@ import Primitives
     @inline(__always)
     private func narrow(_ page: Int, _ prefix: UInt64, _ key: RawSpan, _ low: inout Int, _ high: inout Int) {
         let middle = (low &+ high) / 2
-        // On a damaged page the search ends at any child. If that does not have the key, LMDB looks for it.
+        // On a damaged page the search ends at an arbitrary child. If that lacks the key, LMDB looks it up.
         guard let node = node(page, middle) else { return high = low &+ 1 }
         if compare(page &+ node, prefix, key) <= 0 { low = middle } else { high = middle }
     }
@@ -218,13 +217,14 @@ import Primitives
         return true
     }
 
-    /// Large records are few on a page, and each begins on a line of its own.
+    /// Prefetches up to four nodes of a leaf. A page holds few large records, and each starts on a different cache line.
     private func askForKeys(_ page: Int) {
         let count = count(page, RecordFinder.leaf)
         for i in 0..<min(count, 4) { askForNode(page, count <= 4 ? i : count / 4 &* i) }
     }
 
-    /// `i` is less than the page's count. The node is not checked, because that would wait for it; to ask for any address does no harm.
+    /// `i` must be less than the page's count. The node is not validated, because that would wait for it; prefetching any address is
+    /// harmless.
     private func askForNode(_ page: Int, _ i: Int) { ask(page &+ Int(number16(page &+ RecordFinder.headBytes &+ 2 &* i))) }
 
     private func askForValue(_ search: Search, lines: Range<Int>) {

@@ -1,10 +1,10 @@
-// The checksum behind the value of each record. It covers table, key and value, so a record in another one's place does not match
-// either. It is made when the store's thread writes the record, and checked whenever the value is read from the map.
+// The checksum that follows the value of each record. It covers table, key and value, so a misplaced record does not match either. The
+// store's thread computes it when writing the record, and every read from the map verifies it.
 //
 //     stored value = { value, sum u32 LE }
 //
-// Each step multiplies two words of eight bytes and folds the 128 bits of the product. Four chains run side by side, so a long
-// value takes about as long as copying it (adr/0019). Other data has the same sum once in four thousand million times.
+// Each step multiplies two 8-byte words and folds the 128-bit product. Four chains run in parallel, so hashing a long value takes about as
+// long as copying it (adr/0019). The chance of a collision is one in four billion.
 
 import MVCC
 import Primitives
@@ -23,7 +23,7 @@ enum RecordSum {
         return UInt32(truncatingIfNeeded: sum ^ sum >> 32)
     }
 
-    /// The value of a record whose checksum fits; nil for any other.
+    /// The value of a record without its checksum; nil if the checksum does not match.
     @inline(__always)
     @_lifetime(copy stored)
     static func opened(_ table: StoreTable, _ key: RawSpan, _ stored: RawSpan) -> RawSpan? {
@@ -63,7 +63,7 @@ enum RecordSum {
             sum = folded(word(i) ^ a, word(i &+ 8) ^ sum)
             i &+= 16
         }
-        // The last 16 bytes, some of which may be in the sum already, or all there are.
+        // The last 16 bytes, which may overlap bytes already hashed, or all bytes of a shorter input.
         if count >= 16 { return folded(word(count &- 16) ^ b, word(count &- 8) ^ sum ^ c) }
         if count >= 8 { return folded(word(0) ^ b, word(count &- 8) ^ sum ^ c) }
         var last: UInt64 = 0

@@ -1,10 +1,10 @@
 // Writes the store as an etcd snapshot file while it is being sent: a bbolt image and its SHA-256.
 //
 //   let image = try store.snapshot()               counts the pages: one pass over the store
-//   while let piece = image.next(32 << 10) { ... } the second pass, in pieces
+//   while let chunk = image.next(32 << 10) { ... } the second pass, in chunks
 //
 // Both passes read one transaction, so they see the same data whatever is committed meanwhile. They block nobody; the file just
-// cannot reuse pages that were freed since. Memory: one page for each tree level, and the piece. Do not use it on a network loop's
+// cannot reuse pages that were freed since. Memory: one page for each tree level, and the chunk. Do not use it on a network loop's
 // thread, because reading may have to wait for the disk. Use it from one thread, and release it when done.
 
 import Formats
@@ -58,12 +58,12 @@ package final class SnapshotImage {
         environment.release(reader)
     }
 
-    /// The same transaction, for look-ups. Release it before the image.
+    /// The same transaction, for lookups. Release it before the image.
     package var view: any StoreView { LMDBView(environment, lent: reader) }
 
     /// Returns at least one and at most `bytesMax` bytes; nil after the digest.
     package func next(_ bytesMax: Int) -> Bytes? {
-        invariant(bytesMax > 0, "a piece has room")
+        invariant(bytesMax > 0, "the chunk size is positive")
         if writer.output.count - taken < bytesMax, taken > 0 {
             writer.output.removeFirst(taken)
             taken = 0

@@ -1,12 +1,12 @@
-// What is done when a read meets bytes that cannot be right. The reader cannot wait, and must not pass them on. So whoever opens the
-// store decides: a member that can get the data from others ends there and then. Tools examine the whole store before they
-// open it, or look at `seen` before they trust their result.
+// How a read handles corrupt bytes. The reader can neither wait for a repair nor return them, so the code that opens the store supplies a
+// handler. A member that can fetch the data from its peers exits at once. Tools examine the whole store before they open it, or check
+// `seen` before they trust their result.
 
 import Linux
 import MVCC
 import Primitives
 
-/// A record whose checksum does not fit, or a part of the file that LMDB cannot read.
+/// A record whose checksum does not match, or a part of the file that LMDB cannot read.
 package struct StoreDamage: Error, Equatable, Sendable, CustomStringConvertible {
     package var path: String
     package var what: String
@@ -19,7 +19,7 @@ package struct StoreDamage: Error, Equatable, Sendable, CustomStringConvertible 
     init(_ path: String, _ table: StoreTable, _ key: Bytes) {
         var name = "record \(Hexadecimal.encode(key)) of table \(table.bucketName)"
         if table == .key, let revision = RevisionKey.decode(key.rawSpan)?.revision { name = "revision \(revision)" }
-        self.init(path, what: "\(name) does not fit its checksum")
+        self.init(path, what: "\(name) does not match its checksum")
     }
 
     package var description: String { "\(path) is damaged: \(what)" }
@@ -31,10 +31,10 @@ package final class DamageWatch: Sendable {
     private let list = Mutex<[StoreDamage]>([])
     private let act: @Sendable (StoreDamage) -> Void
 
-    /// `act` is called on the thread that reads, and the bytes are used if it returns.
+    /// `act` is called on the reading thread. If it returns, the damaged bytes are used.
     package init(_ act: @escaping @Sendable (StoreDamage) -> Void = { _ in }) { self.act = act }
 
-    /// The first different ones.
+    /// The first distinct findings, up to `seenMax`.
     var seen: [StoreDamage] { list.withLock { $0 } }
 
     func found(_ damage: StoreDamage) {

@@ -20,10 +20,10 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
             "\(call) \(path): \(StoreError.text(code)). Nothing more is committed; "
                 + "check the disk and its free space, then start the member again."
         case .foreign(let path):
-            "\(path) is not a store of this program; it was not touched. Check the data directory."
+            "\(path) is not a Covey store; it was not modified. Check the data directory."
         case .damaged(let path, let what):
             "\(path) is damaged: \(what). The member refuses to start; replace it from a healthy one, or restore a backup."
-        case .newerFormat(let path, let found): "\(path) has format \(found), which is newer than this program."
+        case .newerFormat(let path, let found): "\(path) has format \(found), which this release cannot read. Use a newer release."
         case .exists(let path): "\(path) already exists. Choose an empty data directory."
         case .missing(let path): "\(path) does not exist. Check the data directory, or bootstrap the member."
         }
@@ -44,7 +44,7 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
         return false
     }
 
-    /// True when LMDB has found something in its pages that cannot be right.
+    /// True if LMDB has found corrupt pages.
     package var isDamage: Bool {
         switch self {
         case .damaged: true
@@ -59,7 +59,7 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Throws what LMDB answered, unless it is success.
+/// Throws unless LMDB's return code is success.
 func check(_ code: Int32, _ call: String, _ path: String) throws(StoreError) {
     if code != MDB_SUCCESS { throw .failed(call: call, path: path, code: code) }
 }

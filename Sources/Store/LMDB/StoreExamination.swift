@@ -1,5 +1,5 @@
-// Looks through a whole store that nobody has opened, and sorts what it finds by who can help: single revisions can be fetched from
-// another member, everything else takes a whole store. It never trips over damage; see `StorePages`.
+// Verifies a whole store that is not open, and classifies the damage by its remedy: single revisions can be fetched from another member,
+// and anything else needs a whole new store. It never crashes on damage; see `StorePages`.
 
 import MVCC
 import Primitives
@@ -16,13 +16,13 @@ package struct DamagedRevisions: Sendable, Equatable {
 package struct StoreFindings: Sendable, Equatable {
     package var records = 0
     package var revisions: [DamagedRevisions] = []
-    /// What only another store can mend.
+    /// Damage that can only be repaired by replacing the whole store.
     package var rest: String?
     /// Why one of the damaged revisions cannot be decoded.
     var undecodable: String?
     /// The records of members that could be read.
     package var members: [Bytes] = []
-    /// Without checksums only the structure of the file can be judged.
+    /// Without checksums only the structure of the file can be verified.
     package var hasSums = true
 
     package var isGood: Bool { revisions.isEmpty && rest == nil }
@@ -42,10 +42,10 @@ package struct StoreFindings: Sendable, Equatable {
 }
 
 package enum StoreExamination {
-    /// With more damaged places than this, a whole store is quicker and safer.
+    /// With more damaged ranges than this, fetching a whole store is quicker and safer.
     private static let placesMax = 1000
 
-    /// `alive`: called now and then, because a large store takes a while.
+    /// `alive`: a progress callback, called periodically because a large store takes a while.
     package static func run(_ folder: String, alive: () -> Void = {}) -> StoreFindings {
         var findings = StoreFindings()
         do throws(StoreError) {
@@ -64,7 +64,7 @@ package enum StoreExamination {
         pages.visit = { used.set.add($0, $1) }
         let tables = try pages.tables(mark)
         for table in StoreTable.allCases {
-            // What is wrong with one table says nothing about the others.
+            // Continue after an error, because the other tables may be intact.
             do throws(PageDamage) {
                 guard let tree = tables[table.bucketName] else { throw PageDamage(page: 0, what: "has no table \(table.bucketName)") }
                 try examine(table, tree, pages, &findings, alive)
@@ -79,7 +79,7 @@ package enum StoreExamination {
         return nil
     }
 
-    /// `PageSet` for a closure that outlives this call.
+    /// Boxes a `PageSet` for an escaping closure.
     private final class Taken {
         var set: PageSet
         init(_ set: PageSet) { self.set = set }
@@ -92,15 +92,15 @@ package enum StoreExamination {
             return true
         }
         guard let format, let number = Environment.formats.firstIndex(of: String(decoding: format, as: UTF8.self)) else {
-            throw PageDamage(page: 0, what: "does not say which format the store has")
+            throw PageDamage(page: 0, what: "has no valid store format record")
         }
         return number > 0
     }
 
-    /// LMDB writes to free pages. One that is free and in use would be lost with the next write.
+    /// A page that is both free and in use would be overwritten by the next commit.
     private static func markFree(_ pages: StorePages, _ mark: StorePages.Mark, _ taken: inout PageSet) throws(PageDamage) {
         for page in try pages.freePages(mark) {
-            guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "is twice in the list of free pages") }
+            guard page > 1, taken.add(page, 1) else { throw PageDamage(page: page, what: "appears twice in the list of free pages") }
         }
     }
 
@@ -145,8 +145,8 @@ package enum StoreExamination {
         findings.rest =
             findings.rest
             ?? (table == .key
-                ? "more than \(placesMax) places in the table of keys"
-                : "record \(Hexadecimal.encode(wrong)) of table \(table.bucketName) does not fit its checksum")
+                ? "more than \(placesMax) damaged ranges in the key table"
+                : "record \(Hexadecimal.encode(wrong)) of table \(table.bucketName) does not match its checksum")
     }
 }
 
@@ -160,7 +160,7 @@ struct PageSet {
         words = [UInt64](repeating: 0, count: count / 64 + 1)
     }
 
-    /// False when one of the pages is in the set already, or cannot be in any.
+    /// Returns false if one of the pages is already in the set, or is out of range.
     mutating func add(_ page: Int, _ length: Int) -> Bool {
         guard page >= 0, length > 0, length <= count, page <= count - length else { return false }
         for number in page..<page + length {

@@ -1,13 +1,12 @@
-// Two stores of one cluster hold the same record for each revision, to the byte. So a damaged one can be replaced by another
-// member's.
+// Repairs damaged revisions. All stores of a cluster hold byte-identical records for each revision, so a damaged record can be replaced
+// with another member's copy.
 
 import CLMDB
 import MVCC
 import Primitives
 
 extension LMDBStore {
-    /// The records of the table of keys with from <= key < to, for another member. Nil when they are damaged here, too, or are more
-    /// than `bytesMax`.
+    /// The records of the key table with from <= key < to, for another member. Nil if they are damaged here too, or exceed `bytesMax`.
     package func revisions(from: Bytes, to: Bytes, bytesMax: Int) throws(StoreError) -> Bytes? {
         try environment.revisions(from: from, to: to, bytesMax: bytesMax)
     }
@@ -35,10 +34,10 @@ extension Environment {
 }
 
 extension DamagedRevisions {
-    /// What to ask another member for: the keys from the first one to before the second.
+    /// The key range [from, to) to request from another member.
     package var range: (from: Bytes, to: Bytes) { ((after.map { $0 + [0] }) ?? [], before ?? (keys.last ?? []) + [0]) }
 
-    /// Whether the answer has just the revisions that are damaged. One that was compacted here or there only is no match.
+    /// Whether the response has exactly the damaged revisions. It does not if only one of the two members has compacted a revision.
     package func isMended(by list: Bytes) -> Bool { LongKeys.decode(list.rawSpan).map(\.key) == keys }
 }
 
@@ -74,10 +73,10 @@ package enum StoreMend {
                 let code = unsafe environment.put(txn, .key, pair.key.rawSpan, pair.value.rawSpan, append: false)
                 guard code == MDB_SUCCESS else {
                     unsafe mdb_txn_abort(txn)
-                    throw .failed(call: "mend", path: folder, code: code)
+                    throw .failed(call: "repair", path: folder, code: code)
                 }
             }
         }
-        unsafe try check(mdb_txn_commit(txn), "mend", folder)
+        unsafe try check(mdb_txn_commit(txn), "repair", folder)
     }
 }

@@ -1,13 +1,13 @@
-// Reads LMDB's file page by page and believes nothing in it. LMDB itself trusts its pages: a flipped bit in one of them can end the
-// process, or lead it into another page. This reader finds such a page and says what is wrong with it (LMDB 0.9, 64 bits):
+// Reads LMDB's file page by page and validates everything in it. LMDB itself trusts its pages: one flipped bit can crash the process or
+// send it to the wrong page. This reader finds such a page and reports what is wrong with it. The layout (see `LMDBVersion`):
 //
 //     page      number u64, pad u16, flags u16, lower u16, upper u16, { offset of a node u16 }...      nodes grow from the end
 //     overflow  number u64, pad u16, flags u16, pages u32, the value
 //     node      size or child, low u16, high u16; flags u16; key bytes u16; key; value, or the number of its first overflow page
 //     tree      pad u32, flags u16, depth u16, branch, leaf and overflow pages u64, entries u64, root u64
-//     mark      (pages 0 and 1, after the head) magic u32, version u32, address u64, map u64, 2 trees, last page u64, transaction u64
+//     meta      (pages 0 and 1, after the header) magic u32, version u32, address u64, map u64, 2 trees, last page u64, transaction u64
 //
-// It can read past the page cache, because only the disk knows what is on the disk.
+// It can bypass the page cache, to verify what is really on the disk.
 
 import CLinux
 import Glibc
@@ -27,11 +27,11 @@ final class StorePages {
         var entries: UInt64
         /// LMDB's flags for the order of keys, duplicates and a fixed map address.
         var flags: UInt16
-        /// LMDB's mark of an empty tree.
+        /// LMDB stores this root for an empty tree.
         var isEmpty: Bool { root == .max }
     }
 
-    /// One of the two marks from which everything can be found.
+    /// One of the two meta pages, which point to the roots of all trees.
     struct Mark {
         var transaction: Int
         var lastPage: Int
@@ -52,14 +52,14 @@ final class StorePages {
     private var nextWindow = 0
     private var fileBytes = 0
     private(set) var pageBytes = 4096
-    /// Called for each page that is read as a part of a tree. Returns false when it may not be one.
+    /// Called for each page that is read as part of a tree. Returns false if the page is free or was already visited.
     var visit: (_ page: Int, _ count: Int) -> Bool = { _, _ in true }
 
     init(_ path: String, bypassingCache: Bool) throws(StoreError) {
         self.path = path
         descriptor = unsafe open(path, O_RDONLY | O_CLOEXEC)
         guard descriptor >= 0 else { throw .failed(call: "open", path: path, code: errno) }
-        // Where that fails, as in memory, the cache is all there is.
+        // If direct I/O is unavailable, as on tmpfs, reads go through the page cache.
         bypassesCache = bypassingCache && covey_bypass_cache(descriptor, 1) == 0
         forget()
     }
@@ -77,7 +77,7 @@ final class StorePages {
 
     // MARK: Bytes
 
-    /// A part of the file. Its memory is aligned for reads past the cache.
+    /// A buffered part of the file, aligned for direct I/O.
     @safe private final class Window {
         static let byteCount = 64 << 10
         @safe let memory = UnsafeMutableRawBufferPointer.allocate(byteCount: byteCount, alignment: 4096)
@@ -88,7 +88,7 @@ final class StorePages {
     }
     private static let windowsMax = 32
 
-    /// Forgets what was read. What is written afterwards is only seen by later reads.
+    /// Drops the buffered pages, so that later reads see the current file.
     func forget() {
         for window in windows { window.start = -1 }
         var status = stat()
@@ -109,14 +109,14 @@ final class StorePages {
             if count < 0 {
                 if errno == EINTR { continue }
                 if errno == EINVAL, bypassesCache {
-                    // The disk wants larger blocks than these.
+                    // The device needs larger blocks for direct I/O, so fall back to the page cache.
                     bypassesCache = covey_bypass_cache(descriptor, 0) != 0
                     continue
                 }
                 throw PageDamage(page: page, what: "cannot be read: \(unsafe String(cString: strerror(errno)))")
             }
             window.filled += count
-            // A read past the cache can only continue at a whole block.
+            // Direct I/O can only continue at a block boundary.
             if count == 0 || window.filled % 4096 != 0 { break }
         }
         window.start = start
@@ -138,9 +138,9 @@ final class StorePages {
         return bytes
     }
 
-    // MARK: Marks
+    // MARK: Meta pages
 
-    /// The mark of a transaction, or the newest one. Nil when the mark has been replaced.
+    /// The meta page of a transaction, or the newest one. Nil if that meta page has been overwritten.
     func mark(of transaction: Int? = nil) throws(PageDamage) -> Mark? {
         // LMDB refuses the file unless both are valid.
         let both = [try readMark(0), try readMark(1)]
@@ -148,15 +148,15 @@ final class StorePages {
         return both[transaction & 1].transaction == transaction ? both[transaction & 1] : nil
     }
 
-    /// The newest mark, after checking that the file contains every page that is in use.
+    /// The newest meta page, after checking that the file contains every page that is in use.
     ///
-    /// A valid file may end before the mark's last page: LMDB never writes a page that one transaction both allocates and frees. Such
-    /// pages are in the free list, which tells them apart from pages lost to truncation.
+    /// A valid file may end before the last page that the meta page names: LMDB never writes a page that one transaction both allocates and
+    /// frees. Such pages are in the free list, which distinguishes them from pages lost to truncation.
     func newestCompleteMark() throws(PageDamage) -> Mark {
         guard let mark = try mark(), mark.lastPage > 0, mark.lastPage < 1 << 40, mark.free.flags == StorePages.integerKeys,
             mark.tables.flags == 0
         else {
-            throw PageDamage(page: 0, what: "does not say where the data is")
+            throw PageDamage(page: 0, what: "has invalid root pointers")
         }
         let firstMissing = fileBytes / pageBytes
         if firstMissing > mark.lastPage { return mark }
@@ -246,12 +246,12 @@ final class StorePages {
         let bytes = try read(page, pageBytes)
         let kind = number16(bytes, 10)
         guard number64(bytes, 0) == root, kind == (depth == 1 ? StorePages.leaf : StorePages.branch) else {
-            throw PageDamage(page: page, what: "has a head that is not its own")
+            throw PageDamage(page: page, what: "has an invalid header")
         }
         // From here on every node is known to lie within the page.
         guard PageLayout.isConsistent(bytes.rawSpan) else { throw PageDamage(page: page, what: "does not list the records that it holds") }
         let count = (Int(number16(bytes, 12)) - StorePages.headBytes) / 2
-        /// The key before, when it is on this page.
+        /// The previous key, if it is on this page.
         var previous = 0..<0
         for i in 0..<count {
             let node = Int(number16(bytes, StorePages.headBytes + 2 * i))
@@ -294,16 +294,16 @@ final class StorePages {
         return node + 8..<node + 8 + Int(number16(bytes, node + 6))
     }
 
-    /// A value on pages of its own, behind their head.
+    /// Reads a value from its overflow pages. The result includes the page header.
     private func longValue(_ first: UInt64, _ size: Int) throws(PageDamage) -> Bytes {
         guard first > 1, first < 1 << 40 else { throw PageDamage(page: 0, what: "or a page below it refers to page \(first)") }
         let page = Int(first)
         let head = try read(page, StorePages.headBytes)
         let count = (StorePages.headBytes - 1 + size) / pageBytes + 1
-        // Before memory is taken for the value: the file must be that long.
+        // Check that the file is long enough before allocating memory for the value.
         guard number64(head, 0) == first, number16(head, 10) == StorePages.overflow,
             Int(number32(head, 12)) >= count, (page + count) * pageBytes <= fileBytes
-        else { throw PageDamage(page: page, what: "has a head that is not its own") }
+        else { throw PageDamage(page: page, what: "has an invalid header") }
         guard visit(page, Int(number32(head, 12))) else { throw PageDamage(page: page, what: "is used twice, or is marked as free") }
         return try read(page, StorePages.headBytes + size)
     }
@@ -328,7 +328,7 @@ final class StorePages {
 }
 
 extension RawSpan {
-    /// Ends the process when the number is not within the bytes.
+    /// Traps if the number is not within the bytes.
     @inline(__always)
     func number<Number: FixedWidthInteger & BitwiseCopyable>(_ offset: Int, _: Number.Type) -> Number {
         invariant(offset >= 0 && offset + MemoryLayout<Number>.size <= byteCount, "offset \(offset) is in a page")

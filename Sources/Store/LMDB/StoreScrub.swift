@@ -1,5 +1,5 @@
-// Reads all records of an open store once in a while, past the page cache, so that damage is found before somebody needs the record.
-// It goes in steps. During each it holds a reader, so that the pages it reads are not used again meanwhile.
+// Periodically reads all records of an open store, bypassing the page cache, so that damage is found before a client needs the record. It
+// works in steps. Each step holds a read transaction, so that LMDB does not reuse the pages being read.
 
 import MVCC
 import Primitives
@@ -33,10 +33,10 @@ package final class StoreScrub: @unchecked Sendable {
         let reader = try environment.acquireReader()
         defer { environment.release(reader) }
         pages.forget()
-        // A defragmentation or a snapshot may have given the name to another file, whose pages this reader does not protect.
+        // A defragmentation or a snapshot may have replaced the file, and this reader does not protect the new file's pages.
         let isSameFile = try pages.isSameFile(as: environment.descriptor())
         do throws(PageDamage) {
-            // Two commits later its place belongs to another mark. Then nothing was read.
+            // Two commits later the reader's meta page is overwritten. The step then makes no progress.
             guard isSameFile, let mark = try pages.mark(of: reader.state) else {
                 var same = start
                 (same.bytes, same.records, same.isAtEnd) = (0, 0, false)

@@ -1,9 +1,9 @@
-// The rest of an answer that is too large for one turn: of a range, a deletion, a transaction or a lease. A message begins with its
-// length, so the rest is first measured, which needs only the index, and then found and read piece by piece:
+// The remainder of a response (range, delete, transaction or lease) that is too large for one loop iteration. A gRPC message starts with
+// its length, so the remainder is first measured, which needs only the index, and then read in chunks:
 //
 //     range(weightMax:) -> first pairs | measure ... measure | find, read ... find, read -> pairs, `more`, `count`
 //
-// No pair of it is kept here, so the answer may be of any size. Later changes are not seen.
+// The cursor holds no key-value pairs, so the response can be of any size. It does not see later writes.
 
 import Primitives
 
@@ -13,22 +13,22 @@ package final class AnswerRest {
         /// Pairs as fields with this tag. Without one they are those of a range, followed by its `more` and `count`.
         case range(RangeCursor, tag: UInt8?)
         case keys(ListedKeys)
-        /// The messages around what follows, by their tags, up to `end`. Their lengths are not known yet.
+        /// Opens nested messages with these tags, which the matching `end` closes. Their lengths are not known yet.
         case begin([UInt8])
         case end
     }
 
-    /// How many keys one step of measuring visits, which takes a tenth of a millisecond or two.
+    /// The number of keys that one `measure` call visits, which takes 0.1 to 0.2 ms.
     private static let measuredKeys = 4_000
 
-    /// The remaining bytes of the answer. Valid when it has been measured.
+    /// The remaining bytes of the response. Valid when it has been measured.
     package private(set) var bytesLeft = 0
     private var parts: [Part] = []
     /// The part that is sent next.
     private var next = 0
-    /// How many bytes each part takes, as far as that is known.
+    /// The size in bytes of each part that has been measured so far.
     private var sizes: [Int] = []
-    /// Goes ahead to measure the next range.
+    /// A copy of the range's cursor that runs ahead to measure it.
     private var ahead: RangeCursor?
 
     init() {}
@@ -37,20 +37,20 @@ package final class AnswerRest {
 
     package init(_ cursor: RangeCursor) { parts = [.range(cursor, tag: nil)] }
 
-    /// `keys`: in short lists.
+    /// `keys`: the keys, split into short lists.
     package init(keys: [[[UInt8]]], field tag: UInt8) { parts = [.keys(ListedKeys(keys, field: tag))] }
 
-    /// Whether it must be measured even for somebody who does not need the length of the whole.
+    /// Whether the response contains nested lengths, so that it must be measured even if the caller does not need the total length.
     package var hasInnerLengths: Bool { parts.count > 1 }
 
-    /// The lowest revision that compactions must keep for it; nil when it needs none.
+    /// The lowest revision that compaction must keep for this response; nil if it needs none.
     package var revision: Int64? {
         parts.lazy.compactMap { if case .range(let cursor, _) = $0 { cursor.revision } else { nil } }.min()
     }
 
     package var isFinished: Bool { next == parts.count }
 
-    // MARK: Making
+    // MARK: Building
 
     func add(_ inner: AnswerRest) { parts += inner.parts }
 
@@ -62,7 +62,7 @@ package final class AnswerRest {
 
     // MARK: Measuring
 
-    /// Measures another part. True when the whole answer is measured.
+    /// Performs one step of measuring. Returns true when the whole response is measured.
     package func measure(_ store: KeyValueStore) throws(KeyValueError) -> Bool {
         while sizes.count < parts.count {
             if case .keys(let keys) = parts[sizes.count] {
@@ -84,16 +84,16 @@ package final class AnswerRest {
             parts[sizes.count] = .range(cursor, tag: tag)
             sizes.append(bytesLeft + AnswerRest.tail(ahead, tag).count)
             bytesLeft = 0
-            // A transaction may have a hundred ranges.
+            // Yield after each range: a transaction may have a hundred of them.
             if sizes.count < parts.count { return false }
         }
         bytesLeft = writeLengths()
         return true
     }
 
-    /// Puts the beginnings of messages in the place of their tags. Returns the size of everything.
+    /// Replaces each `begin` part with its encoded tags and lengths. Returns the total size.
     private func writeLengths() -> Int {
-        /// Where the messages around a part begin, and the size of what is in them so far.
+        /// For each open message: the index of its `begin` part, and the size of its content so far.
         var open: [(begin: Int, size: Int)] = [(0, 0)]
         for i in parts.indices {
             switch parts[i] {
@@ -103,7 +103,7 @@ package final class AnswerRest {
             case .end:
                 guard let (begin, size) = open.popLast(), case .begin(let tags) = parts[begin] else { unreachable("messages are nested") }
                 var head: [UInt8] = []
-                // From the innermost to the outermost, whose length includes the heads of the others.
+                // From the innermost message outwards, because an outer length includes the inner headers.
                 for tag in tags.reversed() {
                     var outer = [tag]
                     FieldWriter.varint(UInt64(size + head.count), &outer)
@@ -128,7 +128,7 @@ package final class AnswerRest {
 
     // MARK: Reading
 
-    /// Finds the next piece. This object must live until it is read.
+    /// Locates the next chunk in the index. The caller must keep this cursor alive until the chunk has been read.
     package func find(_ store: KeyValueStore, weightMax: Int, keysMax: Int = .max) throws(KeyValueError) -> FoundPairs {
         let before = texts()
         guard next < parts.count, case .range(var cursor, let tag) = parts[next] else {
@@ -158,6 +158,6 @@ package final class AnswerRest {
         return texts
     }
 
-    /// So many bytes of it were sent.
+    /// Records that `bytes` bytes of the response were sent.
     package func sent(_ bytes: Int) { bytesLeft -= bytes }
 }

@@ -7,13 +7,13 @@ struct Comparing {
     private let store: KeyValueStore
     private let main: Int64
 
-    /// `main`: .max for now.
+    /// `main`: the revision to compare at; .max for the current state.
     init(_ store: KeyValueStore, at main: Int64) {
         self.store = store
         self.main = main
     }
 
-    /// Whether the transaction succeeds, and each nested one on the chosen path, in the order in which they are run.
+    /// The outcome of the transaction's compares, followed by that of each nested transaction on the chosen path, in execution order.
     func path(_ request: RawSpan) -> [Bool] {
         var path: [Bool] = []
         choose(request, &path)

@@ -1,5 +1,5 @@
-// Deletions that no revision in the store tells of, because a compaction has removed them. A saved index from before still has what was
-// deleted, so the store keeps these beside it.
+// A deletion whose tombstone a compaction has removed from the store. An index saved earlier still contains the deleted key, so the store
+// records these deletions separately, and the next start replays them.
 //
 //     in a batch and in the store:  { length u32 LE, key of the tombstone's revision (18 bytes), key }...
 
@@ -9,12 +9,13 @@ struct Forgotten: Sendable {
     var revision: Revision
     var key: [UInt8]
 
-    /// In the order of revisions, as a start takes them.
+    /// Sorted by revision, the order in which a start replays them.
     struct List: Sendable {
         fileprivate var items: [Forgotten] = []
         private var next = 0
 
-        /// Moves those before a stored revision; all of them when there is none. If the store has one of them, that is enough.
+        /// Moves the deletions that precede the stored revision into `run`; all of them if `stored` is nil. Skips a deletion that the store
+        /// itself still has.
         mutating func move(before stored: RawSpan?, to run: inout RestoredRun) {
             if next == items.count { return }
             var end: Revision?
@@ -28,7 +29,8 @@ struct Forgotten: Sendable {
         }
     }
 
-    /// Leaves out what the saved index knows, and what is not compacted: a copy of the store may be older than what was kept beside it.
+    /// Decodes the list. Omits deletions that the saved index already contains, and those that are not compacted yet: a copy of the store
+    /// may be older than the list.
     static func list(_ bytes: [UInt8], after saved: Int64, below compacted: Int64) -> List {
         var (list, found) = (List(), [Forgotten]())
         var offset = 0
@@ -42,7 +44,7 @@ struct Forgotten: Sendable {
             }
             offset = end
         }
-        // After a crash a compaction goes on where the store was, and notes some again.
+        // After a crash a compaction resumes from the committed state, so some deletions are recorded twice.
         for item in found.sorted(by: { $0.revision < $1.revision }) where item.revision != list.items.last?.revision {
             list.items.append(item)
         }
@@ -51,7 +53,7 @@ struct Forgotten: Sendable {
 }
 
 extension StoreBatch {
-    /// The tombstone of this revision is deleted.
+    /// Records that a compaction removes the tombstone at `revision`.
     mutating func forget(_ revision: Revision, _ key: RawSpan) {
         let start = bytes.count
         let count = UInt32(RevisionKey.tombstoneCount + key.byteCount)

@@ -1,21 +1,21 @@
-// Pairs of an answer that were found in the index, and are still to be read from the store. To find them takes a small part of the time
-// that reading takes, and needs the member's thread. Any thread may read them (`Server/ClientAPI/AnswerPieces`).
+// Key-value pairs of a response that have been located in the index but not yet read from the store. Locating is cheap and must run on the
+// member's thread. Reading is the expensive part and may run on any thread (`AnswerPieces`).
 //
-//     find(&cursor) -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the answer
+//     find(&cursor) -> revisions, and pairs that the store does not have yet -> read(view) -> fields of the response
 
 import Primitives
 
 package struct FoundPairs: Sendable {
-    /// That of `kvs` in the answer of a range.
+    /// The tag of `kvs` in a RangeResponse.
     static let rangeTag: UInt8 = 0x12
 
     private let tag: UInt8
     private var keysOnly: Bool
     private var revisions: [UInt8] = []
-    /// What is ready for the answer, in its place between the revisions.
+    /// Bytes that are already encoded. `places` records where they belong between the revisions.
     private var ready: [UInt8] = []
     private var places: [(revisions: Int, ready: Int)] = []
-    /// Roughly how many bytes they take in the answer.
+    /// The approximate encoded size of the pairs.
     private var bytesCount = 0
 
     package init() { self.init(RangeOptions(), field: FoundPairs.rangeTag) }
@@ -25,7 +25,7 @@ package struct FoundPairs: Sendable {
         self.tag = tag
     }
 
-    /// Keeps the memory for another answer.
+    /// Clears the pairs and keeps the memory for another response.
     mutating func reset(_ options: RangeOptions) {
         (keysOnly, bytesCount) = (options.keysOnly, 0)
         revisions.removeAll(keepingCapacity: true)
@@ -34,7 +34,7 @@ package struct FoundPairs: Sendable {
         places.removeAll(keepingCapacity: true)
     }
 
-    /// For a pair that the store does not have yet.
+    /// Adds a pair that is not committed to the store yet.
     mutating func add(stored: RawSpan) {
         let (tag, keysOnly) = (tag, keysOnly)
         addReady { if keysOnly { FieldWriter.pairWithoutValue(tag, stored, &$0) } else { FieldWriter.bytes(tag, stored, &$0) } }
@@ -47,14 +47,14 @@ package struct FoundPairs: Sendable {
 
     mutating func addReady(_ text: [UInt8]) { if !text.isEmpty { addReady { $0 += text } } }
 
-    /// `body` appends something that is ready for the answer.
+    /// `body` appends bytes that are already encoded.
     mutating func addReady(_ body: (inout [UInt8]) -> Void) {
         body(&ready)
         if places.last?.revisions == revisions.count { places.removeLast() }
         places.append((revisions.count, ready.count))
     }
 
-    /// Appends all of it to an answer. `view`: of the store in which the pairs were found, at that time or later.
+    /// Appends everything to a response. `view`: a view of the same store, opened when the pairs were located or later.
     package func read(_ view: any StoreView, into bytes: inout [UInt8]) {
         bytes.reserveCapacity(bytes.count + bytesCount + ready.count)
         var (revision, done) = (0, 0)
@@ -79,8 +79,8 @@ package struct FoundPairs: Sendable {
 }
 
 extension KeyValueStore {
-    /// Finds the next pairs, at most `keysMax` and until `weightMax` is reached. There may be none while deleted keys are skipped. Call
-    /// this until the cursor is finished. It must live until the pairs are read, because it keeps compactions from them.
+    /// Locates the next pairs, up to `keysMax` and `weightMax`. The result may be empty while deleted keys are skipped. Call this until the
+    /// cursor is finished. Keep the cursor alive until the pairs are read, because it protects them from compaction.
     func find(
         _ cursor: inout RangeCursor, field tag: UInt8, after text: [UInt8], weightMax: Int, keysMax: Int
     ) throws(KeyValueError) -> FoundPairs {

@@ -1,12 +1,12 @@
-// Revisions that somebody is reading piece by piece. Compaction keeps everything needed to read them. A long read therefore sees
-// one state from beginning to end without a snapshot of the store, which would stop the store from reusing its pages.
+// The revisions that long-running reads have pinned. Compaction keeps everything needed to read them. A long read therefore sees one
+// consistent state without holding an LMDB read transaction, which would stop the store from reusing its pages.
 
 import Primitives
 
 final class HeldRevisions {
     private var revisions: [Int64] = []
 
-    /// The lowest revision that somebody reads; .max when nobody does.
+    /// The lowest pinned revision; .max if there is none.
     var lowest: Int64 { revisions.min() ?? .max }
 
     fileprivate func add(_ revision: Int64) { revisions.append(revision) }
@@ -18,10 +18,10 @@ final class HeldRevisions {
     }
 }
 
-/// Holds a revision for as long as this object lives. Only the thread that owns the store may use it.
+/// Pins a revision for the lifetime of this object. Only the thread that owns the store may use it.
 final class RevisionHold {
     let revision: Int64
-    /// How many changes of the next revision the reader sees, because it is a part of that transaction.
+    /// For a read inside a write transaction: how many of that transaction's changes the read sees.
     let changes: Int
     let held: HeldRevisions
 
@@ -36,7 +36,7 @@ final class RevisionHold {
 }
 
 extension KeyValueStore {
-    /// Holds what a read at `main` sees at this moment; .max for now, which may be the middle of a transaction.
+    /// Pins the state that a read at `main` sees now. `.max` means the current state, which may be in the middle of a transaction.
     func hold(_ main: Int64) -> RevisionHold {
         RevisionHold(min(main, currentRevision), changes: main == .max && isInside ? changes.count : 0, held)
     }

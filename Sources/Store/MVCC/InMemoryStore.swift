@@ -1,6 +1,6 @@
-// An OrderedStore without a disk, for tests and the simulator. Batches are committed at once. With `holdsCommits` they are
-// committed only when `commit` is called, so that a test can look at what is submitted but not durable. `crashed` is what would be
-// left if the machine lost power now.
+// An OrderedStore without a disk, for tests and the simulator. Batches are committed at once. With `holdsCommits` they are committed only
+// when `commit` is called, so that a test can inspect what is submitted but not durable. `crashed` returns what would be left if the
+// machine lost power now.
 
 import Primitives
 
@@ -44,7 +44,7 @@ package final class InMemoryStore: OrderedStore {
         return copy
     }
 
-    /// Keeps what `body` writes. Everything up to the revision that it saves must be committed.
+    /// Stores what `body` writes as the saved index. Everything up to the saved revision must be committed.
     package func saveIndex(_ body: (any SavedIndexWriter) -> Void) {
         let saved = SavedBytes()
         body(saved)

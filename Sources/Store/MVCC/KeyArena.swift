@@ -22,7 +22,7 @@ import Primitives
     /// Larger blocks get chunks of their own, which are released when the block is freed.
     private static let smallUnitsMax = chunkUnits / 4
 
-    /// How many sizes there are.
+    /// The number of size classes.
     private static var classes: Int { sizeClass(smallUnitsMax).index + 1 }
 
     /// The address of each chunk. Pages of this table are only used once their chunks exist.
@@ -46,7 +46,7 @@ import Primitives
         freed = [Ref](repeating: 0, count: KeyArena.classes)
     }
 
-    /// Takes what `save` has written; nil when it cannot be read.
+    /// Loads what `save` has written; nil if it cannot be read.
     init?(_ file: any SavedIndexReader) {
         unsafe chunks = .allocate(capacity: KeyArena.chunksMax)
         freed = []
@@ -79,7 +79,7 @@ import Primitives
         }
     }
 
-    /// Zero when the chunks are free. Of the chunk from which blocks are cut, what lies behind them was never used.
+    /// The number of bytes to save: zero for free chunks, and only the used part of the chunk that is currently being allocated from.
     private func savedBytes(_ first: Int, _ count: Int) -> Int {
         if unsafe chunks[first] == nil { return 0 }
         let start = first << Int(KeyArena.chunkShift)

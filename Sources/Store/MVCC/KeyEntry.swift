@@ -11,7 +11,7 @@
 //     capacity 4, start 4, then 12 bytes each: main (top bits: tombstone, sized) 8, sub 4
 //
 // The upper half of a revision's `sub` holds the length of its stored bytes, when both numbers fit in 16 bits; a flag says so. This
-// costs no memory, and the length of an answer is known without reading the store, except for values above 64 KiB.
+// costs no memory, and the length of a response is known without reading the store, except for values above 64 KiB.
 //
 // A key is alive at revision R when its newest revision with main <= R is not a tombstone.
 
@@ -28,7 +28,7 @@ struct KeyVersion: Equatable {
     var version: Int64 = 0
 }
 
-/// Reads and writes entries. The order of keys is the tree's business.
+/// Reads and writes entries. `KeyIndex` is responsible for ordering them.
 struct KeyEntries {
     typealias Ref = KeyArena.Ref
 
@@ -107,7 +107,7 @@ struct KeyEntries {
         return olderVersion(ref, before: Revision(main: main + 1))
     }
 
-    /// The same after the first `changes` of the following revision, as a read in the middle of that transaction saw it.
+    /// The version that a read saw inside transaction `main + 1`, after its first `changes` changes.
     @inline(__always)
     func version(_ ref: Ref, at main: Int64, changes: Int) -> KeyVersion? {
         changes == 0 ? version(ref, at: main) : version(ref, before: Revision(main: main + 1, sub: Int64(changes)))

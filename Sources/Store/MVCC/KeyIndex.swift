@@ -1,4 +1,4 @@
-// All keys in byte order, each with its revisions. The index finds the revisions that an answer needs without reading any value.
+// All keys in byte order, each with its revisions. The index finds the revisions that a response needs without reading any value.
 //
 // A B+tree of up to 64 entries a node over the blocks of KeyArena:
 //
@@ -39,9 +39,9 @@ final class KeyIndex {
     /// The path of the last descent: the inner node and the number of its child at each level, starting at the root.
     private var pathNode = [Ref](repeating: 0, count: 12)
     private var pathChild = [Int](repeating: 0, count: 12)
-    /// False when the tree has changed its form since then.
+    /// False if the tree's structure has changed since the last descent.
     private var hasPath = false
-    /// Nobody reads it. Without it the compiler would drop the loads of `warm`.
+    /// Never read. It keeps the compiler from optimizing away the loads in `warm`.
     var warmth: UInt64 = 0
 
     private static let fanout = KeyNodes.fanout
@@ -64,7 +64,7 @@ final class KeyIndex {
         firstLeaf = root
     }
 
-    /// Takes what `save` has written; nil when it cannot be read.
+    /// Loads what `save` has written; nil if it cannot be read.
     init?(_ file: any SavedIndexReader) {
         guard let numbers = file.numbers(5), let arena = KeyArena(file) else { return nil }
         self.arena = arena
@@ -79,7 +79,7 @@ final class KeyIndex {
         arena.save(to: file)
     }
 
-    // MARK: Looking up
+    // MARK: Lookups
 
     /// The entry of a key, or 0.
     func find(_ key: RawSpan) -> Ref {
@@ -167,8 +167,8 @@ final class KeyIndex {
         }
     }
 
-    /// For long iterations: loads the next entries of the leaf into the processor's cache. Keys that were written at different times lie
-    /// far apart. In a tight loop the processor waits for a dozen of them at once, and between other work for each by itself.
+    /// For long scans: prefetches the remaining entries of the leaf into the CPU cache. Keys written at different times lie far apart in
+    /// memory. A tight loop overlaps about a dozen cache misses, whereas the scan would stall on each one in sequence.
     @inline(__always)
     func warm(_ scan: inout Scan) {
         guard scan.warmed != scan.position.leaf else { return }
@@ -182,7 +182,7 @@ final class KeyIndex {
         warmth = sum
     }
 
-    /// Takes the last entry off an iteration, or returns 0.
+    /// Removes and returns the last entry of a scan; 0 if the scan is empty.
     func previous(_ scan: inout Scan) -> Ref {
         if scan.end.leaf == 0 {
             var node = root
@@ -293,7 +293,7 @@ final class KeyIndex {
         return advance(ref, before, KeyVersion(revision: revision, isTombstone: true), leaf: leaf, slot: slot)
     }
 
-    /// Records a revision from the store. Those of a key come in ascending order. It is quick when keys do, too.
+    /// Records a revision loaded from the store. A key's revisions must arrive in ascending order. Fastest when the keys ascend too.
     func restore(_ key: RawSpan, _ version: KeyVersion) -> Change {
         let (leaf, slot, found) = descendFromLast(key)
         if !found {
@@ -358,13 +358,13 @@ final class KeyIndex {
         return (node, slot, found)
     }
 
-    /// The same as `descend`. It begins at the parent of the leaf where the last one ended, if the key belongs below it.
+    /// Like `descend`, but starts at the parent of the previous descent's leaf if the key belongs below that parent.
     private func descendFromLast(_ key: RawSpan) -> (leaf: Ref, slot: Int, found: Bool) {
         guard hasPath, height > 0 else { return descend(key) }
         let parent = pathNode[height - 1]
         let child = child(of: parent, for: key)
         let leaf = arena.load32(parent, KeyIndex.childrenOffset + 4 * child)
-        // A key before the first leaf may belong below another parent, and so may one in the last leaf or behind it.
+        // A key before the first leaf, or in or after the last leaf, may belong below another parent.
         guard child > 0 || entries.compareKey(nodes.entry(parent, 0), key) <= 0,
             child < nodes.count(parent) - 1 || arena.load32(leaf, KeyIndex.nextOffset) == 0
         else { return descend(key) }
@@ -612,7 +612,7 @@ final class KeyIndex {
                 let ref = entry(leaf, slot)
                 if last != 0 { invariant(key(last).compare(key(ref)) < 0, "keys ascend") }
                 let bit = arena.load64(leaf, 16) >> UInt64(slot) & 1
-                invariant((bit == 1) == !entries.isTombstone(ref), "alive bits say what entries say")
+                invariant((bit == 1) == !entries.isTombstone(ref), "alive bits match the entries")
                 last = ref
                 seen += 1
             }

@@ -2,12 +2,12 @@
 //
 //     count 4, prefix 4, 16 bytes that differ, entry references 64 x 4, heads 64 x 4, then what only inner nodes have
 //
-// A head is the four bytes of a key that follow the prefix shared by all keys of the node. A search mostly compares heads, which
-// lie side by side in the node. Only ties and the last step look at a key, which costs a cache miss. A prefix that is shorter than
-// possible causes more ties, but no errors.
+// A head is the four bytes of a key that follow the prefix shared by all keys of the node. A search mostly compares heads, which are
+// contiguous in the node. Only ties and the last step read a key, which costs a cache miss. A prefix that is shorter than possible causes
+// more ties, but no errors.
 //
-// Invariant: all keys of a node share its prefix, and its heads are theirs. Keys are in order, so the first and the last
-// key sharing it is enough.
+// Invariant: all keys of a node share its prefix, and each head matches its key. Keys are sorted, so it is enough that the first and the
+// last key share the prefix.
 
 import Primitives
 

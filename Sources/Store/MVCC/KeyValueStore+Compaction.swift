@@ -1,11 +1,10 @@
 // Compaction. As soon as one is accepted, history below its revision cannot be read any more. Obsolete records are then deleted in
 // steps, as many at a time as the owner allows.
 //
-// Nothing is searched for. When a revision is superseded the entry goes into a queue with the revision that did it; when a
-// key is deleted the tombstone goes into another. Compacting at C takes from the front of the queues what was superseded
-// at or below C, and the tombstones below C (also of keys that were written again since: they would count in a hash). So
-// a step costs what it deletes, whatever the store's size, and a store rebuilt after a crash has the same queues, which
-// is how an unfinished compaction goes on.
+// Compaction never scans. A superseded revision is queued together with the revision that superseded it, and a tombstone goes into a second
+// queue. Compacting at C removes from the front of the queues everything superseded at or below C, and the tombstones below C (also those
+// of keys that were written again, because they would count in a hash). The cost of a step therefore depends only on what it deletes. A
+// store rebuilt after a crash has the same queues, so an unfinished compaction resumes.
 //
 // History that a `RangeCursor` at revision R still needs stays until it has been read. Meanwhile a compaction at C deletes only
 // what was superseded at or below R.
@@ -37,7 +36,7 @@ extension KeyValueStore {
     @discardableResult
     package func compactionStep(budget: Int) -> Bool {
         guard isCompacting else { return true }
-        invariant(!isWriting, "a compaction goes on between transactions")
+        invariant(!isWriting, "a compaction step runs between transactions")
         if !compactionHashStep(budget: budget) { return false }
         hide()
         var left = budget
@@ -58,12 +57,12 @@ extension KeyValueStore {
         return true
     }
 
-    /// Takes the first element of a queue, and the revision that it means out of the index.
+    /// Removes the first element of its queue, and removes the revision that it refers to from the index.
     func drop(_ garbage: Garbage, _ isTombstone: Bool) -> KeyVersion {
         if isTombstone { tombstones.removeFirst() } else { superseded.removeFirst() }
         let index = index
         let latest = index.entries.latest(garbage.entry)
-        // Soon nothing in the store tells of this deletion, and the saved index still has what was deleted.
+        // The store is about to lose its only record of this deletion, but the saved index still contains the deleted key.
         if isTombstone, isRestored, garbage.main > savedRevision { batch.forget(garbage.revision, index.key(garbage.entry)) }
         if isTombstone && latest.revision == garbage.revision {
             index.remove(garbage.entry)
@@ -73,7 +72,7 @@ extension KeyValueStore {
         return index.entries.dropOldest(garbage.entry)
     }
 
-    /// Everything left to delete is still being read. The compaction continues after that.
+    /// Whether everything left to delete is pinned by a read. The compaction continues when the read ends.
     package var isCompactionHeld: Bool {
         guard isCompacting, compactionHash == nil, held.lowest < compactedRevision else { return false }
         return nextGarbage(limit: held.lowest) == nil && nextGarbage(limit: compactedRevision) != nil

@@ -1,5 +1,5 @@
 // HashKV: a CRC-32C over the stored revisions. It is equal on all members of a cluster, whatever software they run. It is computed
-// in pieces so that a big store does not stall its member (docs/spec/storage.md#hashes).
+// incrementally so that a large store does not stall its member (docs/spec/storage.md#hashes).
 //
 // The hash covers "key" and then every record with main <= R, with two exceptions. A record at or below the compacted revision C
 // counts only when it is the newest of its key at R and not a tombstone. A tombstone exactly at C never counts. When no key is

@@ -1,10 +1,10 @@
-// Reads. The pairs of an answer are appended as encoded fields, copied straight from the store.
+// Reads. The pairs of a response are appended as encoded fields, copied straight from the store.
 //
 // The order of evaluation is part of the contract (docs/spec/requests.md#ranges): collect in key order (at most limit + 1 when
 // nothing reorders or filters), drop by revision filters, sort, cut to the limit. The count is of all keys in the range.
 //
-// An answer may be cut at a given size, so that no range holds up other requests. It is then also cut as soon as a pair had to come from
-// the disk. A `RangeCursor` reads the rest.
+// A response can be cut off at a given size, so that no range blocks other requests. With such a limit it is also cut off as soon as a pair
+// had to be read from disk. A `RangeCursor` reads the remainder.
 
 import Primitives
 
@@ -38,7 +38,7 @@ package struct RangeOptions: Sendable, Equatable {
     /// Whether the result is in the order of the keys anyway.
     var keepsKeyOrder: Bool { target == .key && order != .descend }
 
-    /// Whether every key of the range may have to be looked at, whatever the limit.
+    /// Whether every key of the range may have to be visited, regardless of the limit.
     package var visitsAll: Bool { revision > 0 || filters || !keepsKeyOrder }
 
     func accepts(create: Int64, mod: Int64) -> Bool {
@@ -56,10 +56,10 @@ package struct RangeResult {
     package var more = false
     /// The number of pairs that were appended.
     package var pairs = 0
-    /// The remaining answer, when the requested weight was reached. It also supplies `count` and `more`.
+    /// The remainder of the response, if the weight limit was reached. It then also supplies `count` and `more`.
     package var rest: RangeRest?
 
-    /// Appends what follows the pairs in the answer.
+    /// Appends what follows the pairs in the response.
     package func appendCounts(to bytes: inout [UInt8]) {
         FieldWriter.number(0x18, more ? 1 : 0, &bytes)
         FieldWriter.number(0x20, count, &bytes)
@@ -81,7 +81,7 @@ extension RangeOptions {
         return 256 + (version.storedBytes == 0 ? 1 << 18 : Int(version.storedBytes))
     }
 
-    /// To look at a stored pair costs as much as to pass so many keys in the index.
+    /// The cost of reading a stored pair, in units of one key visited in the index.
     func stepsToRead(_ version: KeyVersion) -> Int { 16 + weight(version) >> 10 }
 }
 
@@ -101,7 +101,7 @@ extension KeyValueStore {
     }
 
     /// Appends the pairs of a range as fields with `tag` (0x12 for the kvs of a RangeResponse). `end`: empty for a single key, one
-    /// zero byte for everything from the key on, otherwise the first key after the range. An answer heavier than `weightMax` is
+    /// zero byte for everything from the key on, otherwise the first key after the range. A response heavier than `weightMax` is
     /// cut; with 0 all of its pairs are left for later.
     package func range(
         _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, field tag: UInt8 = 0x12, weightMax: Int = .max,
@@ -118,7 +118,7 @@ extension KeyValueStore {
         return beginning(of: postponed(key, end, at: main, options), tag, weightMax, &bytes)
     }
 
-    /// Appends the pairs that a change of these keys is about to replace, and returns what is left of them.
+    /// Appends the pairs that a write to these keys is about to replace (`prev_kv`). Returns a cursor for those beyond `weightMax`.
     package func listPrevious(
         _ key: RawSpan, _ end: RawSpan, field tag: UInt8, weightMax: Int = .max, into bytes: inout [UInt8]
     ) -> AnswerRest? {
@@ -135,7 +135,7 @@ extension KeyValueStore {
         return cursor(over: RangeSearch(key, end.rawSpan, options, in: sortingRoom), options, at: main)
     }
 
-    /// Keys that are passed in one turn cost as much as copying some bytes each.
+    /// Converts a weight limit into a number of keys to visit. Visiting a key costs about as much as copying 256 bytes.
     private static func stepsMax(_ weightMax: Int) -> Int { weightMax == .max ? .max : weightMax / 256 + 1 }
 
     private func counted(
@@ -215,7 +215,7 @@ extension KeyValueStore {
         var given = 0
         var last: KeyIndex.Ref = 0
         var weightLeft = weightMax
-        // The rest after a cut is prepared after the loop, to keep the loop short for small answers.
+        // The cursor for the remainder is built after the loop, to keep the loop short for small responses.
         var cutAt: KeyIndex.Ref = 0
         while given < limit, let (ref, version) = next(&scan, at: main) {
             let hasWaited = pairs.add(version, self, &bytes)
@@ -258,7 +258,7 @@ extension KeyValueStore {
         return result
     }
 
-    /// Another page may follow, which begins after this key.
+    /// Caches the number of remaining keys, in case the client requests the page after `last`.
     private func notePage(_ revision: Int64, _ last: KeyIndex.Ref, _ end: RawSpan, _ left: Int64) {
         let index = index
         knownCounts.note(revision, after: index.key(last), end, left)
@@ -274,16 +274,16 @@ extension KeyValueStore {
         }
     }
 
-    /// Appends pairs one after the other. Pairs that are neighbours in the answer and in the store are looked up together, because
-    /// most of the cost is around each look-up.
+    /// Appends pairs in order. Consecutive pairs are fetched from the store in groups, because most of the cost is the overhead of each
+    /// lookup.
     struct Gathering {
-        /// So many may come from the disk before anybody notices. The first groups are smaller.
+        /// The largest group, and so the most disk reads between two checks for a disk wait. The first groups are smaller.
         private static let keysMax = 16
 
         private let options: RangeOptions
         private let tag: UInt8
         private let firstPending: Revision
-        /// The first `gatheredBytes` of it are the keys of records that are still to be read.
+        /// The first `gatheredBytes` bytes hold the keys of the records that are still to be read.
         private var keys: [UInt8] = []
         private var gatheredBytes = 0
         private var groupBytes = 2 * RevisionKey.putCount
@@ -296,7 +296,7 @@ extension KeyValueStore {
             if keys.isEmpty { keys = [UInt8](repeating: 0, count: Gathering.keysMax * RevisionKey.putCount) }
         }
 
-        /// True when this has waited for the disk.
+        /// Returns true if reading had to wait for the disk.
         @inline(__always)
         mutating func add(_ version: KeyVersion, _ store: KeyValueStore, _ bytes: inout [UInt8]) -> Bool {
             if options.keysOnly || version.revision >= firstPending {
@@ -331,7 +331,7 @@ extension KeyValueStore {
         withStored(revision) { FieldWriter.pairWithoutValue(tag, $0, &bytes) }
     }
 
-    /// The number of bytes that a pair takes as a field of an answer.
+    /// The number of bytes that a pair takes as a field of a response.
     func fieldBytes(_ version: KeyVersion, keysOnly: Bool) -> Int {
         if version.storedBytes > 0 && !keysOnly { return FieldWriter.bytesCount(Int(version.storedBytes)) }
         var count = 0
@@ -364,7 +364,7 @@ extension KeyValueStore {
         return known
     }
 
-    /// Of a sorted or filtered answer.
+    /// Appends the first pairs of a sorted or filtered response.
     private func beginning(of whole: consuming RangeCursor, _ tag: UInt8, _ weightMax: Int, _ bytes: inout [UInt8]) -> RangeResult {
         var (cursor, result) = (whole, RangeResult())
         let options = cursor.options

@@ -1,5 +1,5 @@
-// Rebuilds the store's memory at a start. One scan of the stored revisions, run by run, restores the index, the compaction queues and the
-// keys of leases. If the last holder has saved its index, only later revisions are read:
+// Rebuilds the in-memory state at startup. One scan of the stored revisions, in sorted runs, restores the index, the compaction queues and
+// the keys of leases. If the previous process saved its index, only later revisions are read:
 //
 //     saved index  +  later revisions  +  deletions that were compacted since (`Forgotten`)  -  what finished compactions have deleted
 //
@@ -24,13 +24,13 @@ package enum RestoreError: Error, Equatable, Sendable, CustomStringConvertible {
         case .badRevisionKey(let key): "its key table holds \(Hexadecimal.encode(key)), which is not a revision"
         case .badKeyValue(let revision): "the pair stored at revision \(revision) cannot be decoded"
         case .outOfOrder(let revision): "the pair stored at revision \(revision) does not follow the one before it"
-        case .badCompactionRecord(let name): "its record \(name) is no revision"
+        case .badCompactionRecord(let name): "its record \(name) is not a valid revision"
         case .badRecord(let table, let record): "its table \(table.bucketName) holds an invalid record, \(Hexadecimal.encode(record))"
         }
     }
 }
 
-/// What restored versions have replaced, and tombstones among them. A compaction wants them in the order of revisions.
+/// Collects the superseded revisions and tombstones found during a restore, and sorts them by revision for the compaction queues.
 struct RestoredGarbage {
     private var superseded: [KeyValueStore.Garbage] = []
     private var tombstones: [KeyValueStore.Garbage] = []
@@ -40,7 +40,7 @@ struct RestoredGarbage {
         if let before = change.before, !before.isTombstone { superseded.append(KeyValueStore.Garbage(version.revision, change.entry)) }
     }
 
-    /// Those of later calls must be newer.
+    /// Appends everything to the queues. Each call must bring newer revisions than the previous one.
     consuming func move(to superseded: inout PagedList<KeyValueStore.Garbage>, _ tombstones: inout PagedList<KeyValueStore.Garbage>) {
         for garbage in self.superseded.sorted(by: { $0.revision < $1.revision }) { superseded.append(garbage) }
         for garbage in self.tombstones.sorted(by: { $0.revision < $1.revision }) { tombstones.append(garbage) }
@@ -48,8 +48,8 @@ struct RestoredGarbage {
 }
 
 extension KeyValueStore {
-    /// Takes all revisions from the store, or those after a saved index.
-    /// - Parameter runsOf: how many revisions are sorted and taken at a time.
+    /// Loads all revisions from the store, or only those after a saved index.
+    /// - Parameter runsOf: how many revisions are sorted and inserted at a time.
     func restore(
         _ saved: SavedIndex?, forgotten: [UInt8], runsOf: Int, _ attach: (_ key: [UInt8], _ lease: Int64) -> Void
     ) throws(RestoreError) {
@@ -97,7 +97,7 @@ extension KeyValueStore {
         (superseded, tombstones, orphans) = (saved.superseded, saved.tombstones, saved.orphans)
     }
 
-    /// A compaction that was finished after the index was saved has deleted this from the store.
+    /// Removes from the index what a compaction deleted from the store after the index was saved.
     private func dropGone(_ finished: Int64) {
         compactedRevision = finished
         while let (garbage, isTombstone) = nextGarbage(limit: finished) {

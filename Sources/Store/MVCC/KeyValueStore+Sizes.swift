@@ -1,4 +1,4 @@
-// What keys take: their versions as they are stored. The index knows that of all but the largest.
+// The stored size of keys, for quotas and statistics. The index knows the size of all but the largest versions.
 
 import Primitives
 
@@ -10,14 +10,14 @@ extension KeyValueStore {
         return count
     }
 
-    /// Of a version that is superseded in this moment.
+    /// The stored size of a version that is being superseded; zero for a tombstone.
     @inline(__always)
     func bytesTaken(_ version: KeyVersion) -> Int { version.isTombstone ? 0 : bytesStored(version) }
 
-    /// Of one key as it was at a revision; zero when there was none.
+    /// The stored size of a key at a revision; zero if the key did not exist.
     func bytesStored(_ key: RawSpan, at main: Int64) -> Int { index.version(of: key, at: main).map { bytesStored($0) } ?? 0 }
 
-    /// Of all keys below a prefix, as they are now.
+    /// The total stored size of the current versions of all keys with a prefix.
     func bytesStored(below prefix: Bytes) -> Int {
         let index = index
         var sum = 0
@@ -30,7 +30,7 @@ extension KeyValueStore {
         }
     }
 
-    /// Keys and values below a prefix; for a few.
+    /// Calls `body` for each key with a prefix, and its value. Meant for small sets of keys.
     func forEachPair(below prefix: Bytes, _ body: (_ key: RawSpan, _ value: RawSpan) -> Void) {
         let index = index
         var scan = index.scan(from: prefix.rawSpan, to: prefix.rawSpan, isOpen: true)

@@ -1,7 +1,7 @@
 // Write transactions. All changes between `beginWrite` and `endWrite` share one new revision, and reads see them at once.
 //
-// A transaction that changes very many keys may rest (`breather`), and the owner may serve others meanwhile. It sets `isConcealed` for as
-// long: then everything that is read is read as of `currentRevision`, where the unfinished changes are not seen.
+// A transaction that changes very many keys may yield (`breather`), so that the owner can serve other requests. The owner sets
+// `isConcealed` meanwhile: all reads then run at `currentRevision` and do not see the unfinished changes.
 //
 // One put costs: an index descent, the stored bytes (the one copy of key and value), three small appends.
 
@@ -35,7 +35,7 @@ extension KeyValueStore {
     /// Whether the caller is part of the write transaction.
     var isInside: Bool { isWriting && !isConcealed }
 
-    /// The revision at which the index shows the present to the caller. The newest revisions are found fastest, and .max means them.
+    /// The revision at which the caller must read the index to see the current state. .max selects the newest versions, which is fastest.
     var newest: Int64 { isConcealed ? currentRevision : .max }
 
     /// Writes a new version of a key.
@@ -89,10 +89,10 @@ extension KeyValueStore {
         }
     }
 
-    /// A list of very many changes that grows takes milliseconds each time it is moved, so it gets its whole room at first.
+    /// Reserves capacity up front, because each reallocation of a very long change list takes milliseconds.
     package func makeRoom(forDeleting count: Int) {
         guard count > 1_000 else { return }
-        // Something may follow: the end of the lease, the rest of the transaction, the consistent index.
+        // Leave spare capacity for what may follow: the lease's removal, the rest of the transaction, the consistent index.
         changes.makeRoom(for: count + 1_000)
         batch.makeRoom(for: count + 1_000)
     }
@@ -119,7 +119,8 @@ extension KeyValueStore {
         record(revision, change.after, 0, place)
     }
 
-    /// Members must look at every change for keys that tell them something. Here that costs two comparisons.
+    /// Notes whether a change affects Covey's own configuration keys. Checking here costs two comparisons and saves a pass over all
+    /// changes.
     @inline(__always)
     private func noteOwn(_ key: RawSpan) {
         // "covey.io"

@@ -2,13 +2,13 @@
 // encoded KeyValue bytes in an OrderedStore. Revisions that are written but not yet durable are held in between.
 //
 //     put  ->  index (which revision)  +  batch (the bytes, once)  ->  takeBatch -> OrderedStore -> batchCommitted
-//     read ->  index -> pending revisions, or a view of the OrderedStore -> bytes copied into the answer
+//     read ->  index -> pending revisions, or a view of the OrderedStore -> bytes copied into the response
 //
-// One thread owns the store. It groups calls into turns and ends each with `endTurn`, so that no view of the store is kept. It also
-// decides when a batch is big or old enough, submits it, and reports when it is durable.
+// One thread owns the store. It calls `endTurn` at the end of each loop iteration, so that no view of the store stays open. It also decides
+// when a batch is big or old enough, submits it, and reports when it is durable.
 //
-// Promises: a write transaction takes effect as a whole, under one revision. Reads return what was written, durable or not. After a
-// restart the same index, revisions and hashes come back.
+// Guarantees: a write transaction takes effect atomically, under one revision. Reads return what was written, durable or not. A restart
+// restores the same index, revisions and hashes.
 //
 // Parts: +Write (transactions), +Range (reads), +Compaction, +Restore, +Hash; the tree is KeyIndex.
 
@@ -24,7 +24,7 @@ package enum KeyValueError: Error, Equatable, Sendable {
     case keyNotFound
     /// A put names a lease that does not exist.
     case leaseNotFound
-    /// The rest of a large sorted answer cannot be found beside the others that are under way.
+    /// A large sorted range would exceed the memory budget that it shares with other sorted ranges in progress.
     case noRoomToSort
 }
 
@@ -85,14 +85,14 @@ package final class KeyValueStore {
 
     /// The changes of the current or last write transaction, in the order of execution.
     package internal(set) var changes: [Change] = []
-    /// A very long list of them, which leaves as `LargeMemory` with the next commit.
+    /// A very long former change list. The next commit returns it as `LargeMemory`, to be freed on another thread.
     var spentChanges: [Change]?
-    /// Some of them are of keys that begin with covey.io, which members read themselves.
+    /// Whether `changes` includes keys that start with covey.io, which the member itself interprets.
     var hasOwnChanges = false
     package internal(set) var isWriting = false
-    /// The owner answers others while a long write transaction rests. They see the store as it was before (see `newest`).
+    /// Set while a long write transaction has yielded and the owner serves other requests. Those see the state before it (see `newest`).
     package var isConcealed = false
-    /// Called when a transaction has made its changes and can still rest, for whoever has to go through all of them.
+    /// Called after a transaction has made its changes and while it can still yield, for work that must visit all of the changes.
     package var beforeEndOfWrite: (() -> Void)?
 
     /// Whether compactions remember the hash at their revision, so that members can compare it. Each time this reads everything
@@ -101,17 +101,17 @@ package final class KeyValueStore {
     package internal(set) var rememberedHashes: [StoreHash] = []
 
     let store: any OrderedStore
-    /// Called for each key in operations on many keys.
+    /// The yield point. Operations on many keys call it once per key.
     package let breather: Breather
     /// The number of operations since the start, for metrics.
     package var operations = OperationCounts()
-    /// Where most is written.
+    /// Write statistics by key prefix.
     package var activity = PrefixActivity()
     var operationsBefore: UInt64 = 0
     let index: KeyIndex
     var pending = PendingRevisions()
     private var turnView: (any StoreView)?
-    /// Set while other threads may look at the keys (`ShownKeys`).
+    /// Set while the index is published to other threads (`ShownKeys`). Calling it retracts the view.
     var hideKeys: (() -> Void)?
 
     /// Replaced pairs, and tombstones, each in the order in which a compaction reaches them.
@@ -119,7 +119,7 @@ package final class KeyValueStore {
     var tombstones = PagedList<Garbage>()
     /// Stored revisions without a key. The next compaction at or above them deletes them.
     var orphans: [(revision: Revision, isTombstone: Bool)] = []
-    /// The revisions that are being read in pieces.
+    /// The revisions pinned by long-running reads.
     let held = HeldRevisions()
     let sortingRoom = SortingRoom()
     /// The hash that a compaction computes before it deletes anything.
@@ -127,9 +127,9 @@ package final class KeyValueStore {
     var isRestored = false
     /// The revision of the saved index that the store keeps; .max when it keeps none.
     package internal(set) var savedRevision: Int64 = .max
-    /// How many revisions were written since then, or are there at all.
+    /// The number of revisions written since the index was saved; all revisions if there is no saved index.
     package internal(set) var unsavedRevisions = 0
-    /// Whether every record was read when the store was opened, which also finds those that are damaged.
+    /// Whether opening the store read every record, and so verified all checksums.
     package let hasReadAll: Bool
 
     // Reused memory, which is empty between calls.
@@ -174,8 +174,8 @@ package final class KeyValueStore {
 
     // MARK: Batches
 
-    /// Returns the batch to submit next. This object keeps its bytes as well, without copying them as long as nobody changes the
-    /// returned value. So everything that belongs to the batch must be added through `batch` first.
+    /// Returns the batch to submit next. The store shares the batch's bytes, and changing the returned value would copy them. Add
+    /// everything through `batch` before this call.
     package func takeBatch() -> StoreBatch {
         invariant(!isWriting, "a batch is taken between transactions")
         hide()
@@ -195,10 +195,10 @@ package final class KeyValueStore {
         return LargeMemory(bytes: large?.bytes ?? [], items: large?.items ?? [], changes: changes)
     }
 
-    /// Releases the view of the store that the reads of this turn have shared.
+    /// Releases the store view that the reads of this loop iteration have shared.
     package func endTurn() { turnView = nil }
 
-    /// The view that reads of this turn share.
+    /// The store view shared by the reads of this loop iteration.
     var view: any StoreView {
         if let turnView { return turnView }
         let view = store.view()
@@ -246,7 +246,7 @@ package final class KeyValueStore {
 
     private func fetch(_ revision: Revision, _ body: (RawSpan) -> Void) {
         RevisionKey.write(revision, over: &revisionKey)
-        // The local variable keeps this object's field free during the call.
+        // A local copy avoids overlapping access to the property during the call.
         let key = revisionKey
         var isFound = false
         breather.noteLookUp()

@@ -1,5 +1,5 @@
-// How many keys are left of lists that clients read page by page. Each page tells the number of all keys from its first one on. At a past
-// revision that takes a look at every one of them, page after page: the one before knows it already.
+// Caches how many keys remain in paginated lists. Each page reports the count of all keys from its first key on. At a past revision,
+// computing that count means visiting every key again for each page, but the previous page already knows it.
 
 struct KnownCounts {
     private struct Entry {
@@ -9,17 +9,17 @@ struct KnownCounts {
         var count: Int64
     }
 
-    /// Lists under way at the same time. Who comes after more of them has its keys counted.
+    /// The number of concurrent lists that are cached. The keys of an evicted list are counted again.
     private static let most = 256
-    /// Fewer are counted as quickly.
+    /// Smaller counts are cheap enough to recompute.
     private static let worthIt: Int64 = 1_000
-    /// Keys may be as long as a request, and are kept here until others take their place.
+    /// Limits the key size, because keys can be as large as a request and stay here until they are evicted.
     private static let bytesMost = 4_096
 
     private var entries: [Entry] = []
     private var oldest = 0
 
-    /// `last`: after this key the next page begins.
+    /// `last`: the last key of this page. The next page starts after it.
     mutating func note(_ revision: Int64, after last: RawSpan, _ end: RawSpan, _ count: Int64) {
         guard count >= Self.worthIt, last.byteCount + end.byteCount <= Self.bytesMost else { return }
         let entry = Entry(revision: revision, first: [UInt8](last) + [0], end: [UInt8](end), count: count)

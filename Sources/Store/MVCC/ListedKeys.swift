@@ -1,10 +1,11 @@
-// Keys that are in memory already, such as those of a lease, as a part of a large answer. They are shared with their owner, not copied.
+// The part of a large response that lists keys already in memory, such as those of a lease. The keys are shared with their owner, not
+// copied.
 
 import Primitives
 
 final class ListedKeys {
     private let tag: UInt8
-    /// Short lists, in order. Each is let go of when it has been sent, because its owner may have done so meanwhile.
+    /// Short lists, in order. Each is released once it has been sent, because this may be the last reference to it.
     private var lists: [[[UInt8]]]
     private var measured = (lists: 0, bytes: 0)
     private var (list, slot) = (0, 0)
@@ -13,7 +14,7 @@ final class ListedKeys {
 
     var isFinished: Bool { list == lists.count }
 
-    /// Goes on for about as many keys. Returns the size of all fields once it is known.
+    /// Measures about `budget` more keys. Returns the size of all fields once it is known.
     func measure(budget: Int) -> Int? {
         var budget = budget
         while measured.lists < lists.count {

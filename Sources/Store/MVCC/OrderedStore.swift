@@ -63,7 +63,7 @@ package struct StoreBatch: Sendable {
 
     package mutating func clear(_ table: StoreTable) { operations.append(.clear(table)) }
 
-    /// For deletions, whose keys are rarely longer. Memory that is never written to costs nothing.
+    /// Reserves capacity for `more` deletions at 128 bytes each, which few exceed. Memory that is never written costs nothing.
     mutating func makeRoom(for more: Int) {
         operations.makeRoom(for: more)
         bytes.makeRoom(for: more * 128)
@@ -76,13 +76,13 @@ package struct StoreBatch: Sendable {
     }
 }
 
-/// A consistent view of what was committed when the view was opened. Only one thread may use it. Open one each turn and release it
+/// A consistent view of what was committed when the view was opened. Only one thread may use it. Open one per loop iteration and release it
 /// soon, because an open view stops the store from reusing pages.
 package protocol StoreView: AnyObject {
     /// Calls `body` with the borrowed value, or with nil.
     func get(_ table: StoreTable, _ key: RawSpan, _ body: (RawSpan?) -> Void)
 
-    /// The same for many keys of `keyBytes` each, stored one behind the other. `body` is called for each in turn.
+    /// Looks up several keys of `keyBytes` bytes each, concatenated in `keys`. Calls `body` for each, in order.
     func get(_ table: StoreTable, each keyBytes: Int, of keys: RawSpan, _ body: (RawSpan?) -> Void)
 
     /// Calls `body` for each pair with from <= key < to in ascending order, until it returns false. `to`: nil for no end.
@@ -91,7 +91,7 @@ package protocol StoreView: AnyObject {
     /// The number of pairs in the table.
     func count(_ table: StoreTable) -> Int
 
-    /// Reports damage that only the reader can recognize to the owner. A member does not return from this: it repairs its store.
+    /// Reports damage that only the reader can detect to the store's owner. In a member this does not return: the member repairs its store.
     func reportDamage(_ what: String)
 }
 
@@ -112,11 +112,11 @@ extension StoreView {
     }
 }
 
-/// Reads through a store from one end to the other, one piece at a time.
+/// Reads a store from start to end, one chunk at a time.
 package protocol PieceReader: Sendable {
     associatedtype Piece: Sendable
 
-    /// The next piece; nil at the end.
+    /// The next chunk; nil at the end.
     mutating func next(_ view: any StoreView) -> Piece?
 }
 
@@ -124,15 +124,15 @@ package protocol OrderedStore: AnyObject {
     /// Returns a view of everything committed so far.
     func view() -> any StoreView
 
-    /// Calls `take` for one piece after the other, until it returns false. A store may make them ahead of time, on another thread.
-    /// - Parameter waiting: called every few milliseconds while the next piece is not there yet.
+    /// Calls `take` for each chunk until it returns false. A store may read chunks ahead on another thread.
+    /// - Parameter waiting: called every few milliseconds while the next chunk is not there yet.
     func read<Reader: PieceReader>(_ reader: Reader, waiting: () -> Void, _ take: (Reader.Piece) -> Bool)
 
-    /// What was saved of the index; nil when there is nothing, or when somebody has written who did not keep it.
+    /// The saved index; nil if there is none, or if the store was since written without maintaining it.
     func savedIndex() -> SavedIndexFile?
 
-    /// The index was made from the saved one. If true, the store keeps from now on what is forgotten, so that it can be used again.
-    /// Otherwise the first commit makes it useless.
+    /// Called after the saved index was loaded. Returns true if the store will record compacted tombstones from now on, so that the saved
+    /// index stays usable. Otherwise the first commit invalidates it.
     func keepSavedIndex() -> Bool
 
     /// Submits changes, which are committed after all earlier ones. Does not wait.
@@ -158,7 +158,7 @@ extension OrderedStore {
 }
 
 extension Array {
-    /// Takes the memory for so many further elements now. Twice as much as before at least, so that this can be called again and again.
+    /// Reserves capacity for `more` additional elements. Grows by at least a factor of two, so repeated calls stay cheap.
     mutating func makeRoom(for more: Int) {
         if count + more > capacity { reserveCapacity(Swift.max(count + more, 2 * capacity)) }
     }

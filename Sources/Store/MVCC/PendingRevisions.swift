@@ -8,7 +8,7 @@
 
 import Primitives
 
-/// What is no longer needed, and takes milliseconds to give back to the system. Any thread may do that.
+/// Memory that is no longer needed and takes milliseconds to free. Any thread may free it.
 package struct LargeMemory: Sendable {
     static let bytesMin = 4 << 20
 

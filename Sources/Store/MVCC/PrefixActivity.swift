@@ -1,6 +1,6 @@
-// Which keys are written most, and which grow fastest, by prefix and over the last hour. It is an estimate that costs a change a few
-// additions: of each 64 KiB that are written one change is looked at, and stands for all of them. So a prefix counts by its bytes and
-// not by the number of its keys, and whoever writes gigabytes cannot hide among many.
+// Estimates which key prefixes were written most, and which grew fastest, in the last hour. One change per 64 KiB written is sampled and
+// stands for all of those bytes, so a change costs only a few additions. A prefix is weighted by its bytes and not by its number of keys,
+// so a heavy writer always shows up.
 //
 //     /registry/pods/default/web   counts in /registry/pods/; keys without a slash count together
 
@@ -9,17 +9,17 @@ import Primitives
 package struct PrefixActivity: Sendable {
     package struct Line: Equatable, Sendable {
         package var prefix: Bytes
-        /// What was written there: keys and values as they are stored.
+        /// The stored size of the keys and values written under the prefix.
         package var written = 0
-        /// By how much the present versions of keys take more than before; below zero when they take less.
+        /// The change in the stored size of the current versions; negative if they shrank.
         package var growth = 0
     }
 
-    /// How many bytes one change stands for.
+    /// The sampling interval in bytes.
     package static let step = 64 << 10
     /// A period is five minutes.
     package static let periods = 12
-    /// In one period. The one with the least makes room for another.
+    /// The most prefixes tracked per period. The least active one is evicted for a new one.
     static let prefixesMax = 128
     private static let prefixBytesMax = 128
 
@@ -29,14 +29,14 @@ package struct PrefixActivity: Sendable {
         var moved = 0
     }
 
-    /// The present period is the last one.
+    /// The current period is the last one.
     private var sums: [[Bytes: Sum]] = [[:]]
     private var untilWritten = step / 2
     private var untilMoved = step / 2
 
     package init() {}
 
-    /// `before`, `after`: what the key took, and takes now.
+    /// `before`, `after`: the stored size of the key before and after the change.
     @inline(__always)
     mutating func note(_ key: RawSpan, before: Int, after: Int) {
         untilWritten -= after
@@ -68,13 +68,13 @@ package struct PrefixActivity: Sendable {
         return Sum()
     }
 
-    /// Five minutes have passed.
+    /// Starts a new period. Call this every five minutes.
     package mutating func turnOver() {
         sums.append([:])
         if sums.count > Self.periods { sums.removeFirst() }
     }
 
-    /// Of the last hour: those with the most written, and those that grew or shrank most.
+    /// The prefixes with the most bytes written in the last hour, followed by those that grew or shrank most.
     package func busiest(_ count: Int) -> [Line] {
         var all: [Bytes: Sum] = [:]
         for period in sums {
@@ -89,7 +89,7 @@ package struct PrefixActivity: Sendable {
         return byWritten + byGrowth.filter { line in !byWritten.contains { $0.prefix == line.prefix } }
     }
 
-    /// Up to the second slash after the beginning; empty for a key without one.
+    /// The key up to its second slash, not counting a leading one; empty for a key without a slash.
     package static func prefix(_ key: RawSpan) -> Bytes {
         var (end, parts) = (0, 0)
         for place in 1..<max(1, min(key.byteCount, prefixBytesMax)) where key[byte: place] == UInt8(ascii: "/") {

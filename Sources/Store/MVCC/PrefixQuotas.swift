@@ -1,10 +1,10 @@
-// How much room the keys below a prefix may take: their present versions, as they are stored.
+// Quotas on the stored size of the current versions of all keys with a prefix.
 //
-// The rules are ordinary keys, `covey.io/quotas/PREFIX` with the limit as value, so they are replicated, backed up and restored
-// with the data, by members of etcd as well. They are judged before a request is proposed, never when an entry is applied: there every
-// member has to do the same, and those of etcd know no quotas (ADR 20). History is not counted, so quotas do not isolate tenants.
+// The rules are ordinary keys, `covey.io/quotas/PREFIX` with the limit as value, so they are replicated, backed up and restored with the
+// data, also by etcd members. Quotas are enforced before a request is proposed, never when an entry is applied: all members must apply an
+// entry identically, and etcd has no prefix quotas (ADR 20). History is not counted, so quotas do not isolate tenants.
 //
-//     quotas.update(after changes)  ->  what each prefix takes now
+//     quotas.update(after changes)  ->  the current usage of each prefix
 //     quotas.refusal(growth)        ->  the first quota that a request would exceed
 
 import Primitives
@@ -12,31 +12,31 @@ import Protobuf
 
 package final class PrefixQuotas {
     package static let home = Bytes("covey.io/quotas/".utf8)
-    /// More are not enforced: each change of a key is compared with all of them.
+    /// Rules beyond this number are not enforced, because each change of a key is compared with all rules.
     package static let countMax = 256
 
     package struct Quota: Equatable, Sendable {
         package var prefix: Bytes
         package var limit: Int
         package var used = 0
-        /// By requests that are on their way.
+        /// Bytes reserved by requests in flight.
         package var promised = 0
     }
 
     package private(set) var quotas: [Quota] = []
-    /// Rules that are no numbers, or too many.
+    /// Prefixes whose rules are not enforced, because the limit is not a number or there are too many rules.
     package private(set) var ignored: [Bytes] = []
 
     package init() {}
 
     package var isEmpty: Bool { quotas.isEmpty }
 
-    // MARK: What is there
+    // MARK: Usage
 
-    /// Reads the rules, and counts what is below each prefix: when there is a store, or another store.
+    /// Reads the rules and computes the usage of each prefix. Call this when a store is opened or replaced.
     package func reload(_ kv: KeyValueStore) { readRules(kv, counted: []) }
 
-    /// Counting may rest. Requests are judged by the former rules until it is done, and may be promised room meanwhile.
+    /// Counting may yield. Until it is done, requests are checked against the previous rules and may still reserve space.
     private func readRules(_ kv: KeyValueStore, counted: [Quota]) {
         var (rules, unfit) = ([Quota](), [Bytes]())
         kv.forEachPair(below: Self.home) { key, value in
@@ -76,7 +76,7 @@ package final class PrefixQuotas {
         }
     }
 
-    /// To count what is left costs less than to look up so many.
+    /// With more changes than this, recounting the prefix is cheaper than looking up each change.
     private static let changesMax = 10_000
 
     private func count(_ kv: KeyValueStore) {
@@ -100,8 +100,8 @@ package final class PrefixQuotas {
 
     package static func isRule(_ key: RawSpan) -> Bool { isBelow(key, home) }
 
-    /// Whether an encoded put may be that of a rule. It is asked of each one, and so looks only at a byte or two of the key, which clients
-    /// encode first. A rule that is encoded in another way holds as well, but is counted without a rest.
+    /// Whether an encoded put may write a quota rule. This runs for every put, so it reads only a byte or two of the key, which clients
+    /// encode first. A rule that is encoded differently still takes effect, but its usage is counted without yielding.
     package static func mayBeRule(put: RawSpan) -> Bool {
         put.byteCount > 18 && put[byte: put[byte: 1] < 0x80 ? 7 : 8] == UInt8(ascii: ".")
     }
@@ -118,7 +118,7 @@ package final class PrefixQuotas {
         key.byteCount >= prefix.count && key.extracting(first: prefix.count).elementsEqual(prefix.rawSpan)
     }
 
-    // MARK: What is asked for
+    // MARK: Admission
 
     /// What a request would add below each prefix it touches.
     package struct Growth: Equatable, Sendable {
@@ -151,7 +151,7 @@ package final class PrefixQuotas {
     }
 
     private func add(_ request: borrowing PutRequestView, _ kv: KeyValueStore, _ sums: inout [Int]) {
-        // Whoever is out of room can still be given some; and what keeps its value keeps its size.
+        // A quota can be raised even when it is exhausted. A put that keeps its value keeps its size.
         if Self.isRule(request.key) || request.ignoreValue { return }
         var growth: Int?
         for place in quotas.indices where Self.isBelow(request.key, quotas[place].prefix) {
@@ -161,13 +161,13 @@ package final class PrefixQuotas {
         }
     }
 
-    /// As it will be, but for the length of three numbers.
+    /// The stored size that the pair will have, with estimated lengths for its revisions and version.
     private static func bytesStored(_ request: borrowing PutRequestView) -> Int {
         StoredKeyValue.count(
             key: request.key.byteCount, value: request.value.byteCount, create: 1 << 20, mod: 1 << 20, version: 1, lease: request.lease)
     }
 
-    /// The checks of the request have read it, and bounded how deep it goes.
+    /// `TxnRules.check` has already decoded the request and limited its depth.
     private func add(_ txn: RawSpan, _ kv: KeyValueStore, _ sums: inout [Int]) {
         let request = TxnDecoding.txn(txn)
         var branches = [sums, sums]
@@ -188,7 +188,7 @@ package final class PrefixQuotas {
         }
     }
 
-    /// The first quota there is no room in; nil when there is room.
+    /// The first quota that the growth would exceed; nil if it fits.
     package func refusal(_ growth: Growth) -> Quota? {
         for (prefix, bytes) in growth.byPrefix {
             guard let quota = quotas.first(where: { $0.prefix == prefix }) else { continue }
@@ -197,7 +197,7 @@ package final class PrefixQuotas {
         return nil
     }
 
-    /// Room for a request that is on its way, until `release`.
+    /// Reserves space for a request in flight, until `release`.
     package func promise(_ growth: Growth) { change(growth, by: 1) }
     package func release(_ growth: Growth) { change(growth, by: -1) }
 

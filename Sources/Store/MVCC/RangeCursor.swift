@@ -1,17 +1,17 @@
-// Reads a range in pieces, so that neither the answer nor the time it takes has to fit into one turn. Together the pieces are the
-// answer at one revision: later writes are not seen, and compaction keeps what is still to be read (`HeldRevisions`).
+// Reads a range in chunks, so that neither the response nor the work has to fit into one loop iteration. Together the chunks form the
+// response at one revision: later writes are not seen, and compaction keeps what is still to be read (`HeldRevisions`).
 //
 //     range(weightMax:) -> the first pairs, and a cursor behind them     openRange -> a cursor at the beginning
 //     measure(&copy) until finished -> bytes of all pairs to come, their count        (needs the index only)
 //     find(&cursor) until finished  -> the pairs (`FoundPairs`)
 //
-// In the order of keys, either way and with or without filters, a cursor consists of one key, so its size does not depend on the length of
-// the answer. An answer in another order has to be found first (`RangeSearch`), and without a small limit needs 24 bytes for each pair.
+// When sorted by key, in either direction and with or without filters, a cursor holds only its position, so its size is independent of the
+// response. Any other sort order needs a search first (`RangeSearch`), which takes 24 bytes per pair unless the limit is small.
 
 import Primitives
 
 package struct RangeCursor {
-    /// The revision of the whole answer.
+    /// The revision of the whole response.
     package var revision: Int64 { hold.revision }
     package private(set) var isFinished = false
     /// Whether there are keys beyond the limit. Valid when the cursor is finished.
@@ -25,16 +25,16 @@ package struct RangeCursor {
     /// The number of pairs that were returned, and of keys that were counted after the limit.
     private var given: Int64
     private var walked: Int64
-    /// The last key of the answer, when the limit cuts it off.
+    /// The last key of the response, when the limit cuts it off.
     private var last: [UInt8]?
     /// The number of keys in the whole range, if it is known from the start. For the current revision, two descents are enough to
     /// count them.
     private var total: Int64?
 
     private enum Source {
-        /// The keys from one on, up to another one or to the end.
+        /// The keys from `from` up to `to`, or to the end of the index if `isOpen`.
         case keys(from: [UInt8], to: [UInt8], isOpen: Bool)
-        /// Copies of the cursor share the search: whichever comes first goes on with it.
+        /// Copies of the cursor share the search, and any of them may advance it.
         case search(RangeSearch, next: Int)
     }
 
@@ -95,7 +95,7 @@ package struct RangeCursor {
         }
     }
 
-    /// The last key that was visited; nil at the end of the answer.
+    /// The last key that was visited; nil at the end of the response.
     @inline(__always)
     private mutating func walk(
         _ store: KeyValueStore, _ from: [UInt8], _ end: [UInt8], _ isOpen: Bool, _ stepsMax: Int, _ take: (KeyVersion) -> Bool
@@ -107,7 +107,7 @@ package struct RangeCursor {
         var scan = index.scan(from: from.rawSpan, to: end.rawSpan, isOpen: isOpen)
         var steps = 0
         while true {
-            // With a filter, only a further pair that passes it shows that there are more.
+            // With a filter, `more` is known only once another pair has passed the filter.
             if remaining == 0 && total != nil && (!filters || more) { return nil }
             let ref = !ascends ? index.previous(&scan) : isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return nil }
@@ -144,7 +144,7 @@ package struct RangeCursor {
     }
 }
 
-/// A version in an answer, without the fields that only sorting needed.
+/// A version in a response, without the fields that only sorting needed.
 struct ListedVersion {
     private let main: Int64
     private let sub: UInt32
@@ -162,14 +162,14 @@ struct ListedVersion {
 }
 
 extension KeyValueStore {
-    /// Starts to read a range in pieces, in the order of keys. `end`: as in `range`.
+    /// Starts to read a range in chunks, in the order of keys. `end`: as in `range`.
     package func openRange(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions) throws(KeyValueError) -> RangeCursor {
         try checkRevision(options.revision)
         let isNow = options.revision <= 0 || options.revision == currentRevision
         return cursor(key, end, options, at: isNow ? newest : options.revision)
     }
 
-    /// A whole answer in the order of keys.
+    /// A cursor for a whole response in key order.
     func cursor(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64) -> RangeCursor {
         let from = [UInt8](key)
         return RangeCursor(
@@ -177,8 +177,8 @@ extension KeyValueStore {
             given: 0, walked: 0, total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
-    /// The rest of an answer in the order of keys, after an entry that was passed. `last`: the last one that was returned, if no other
-    /// one will be.
+    /// A cursor for the remainder of a response in key order, starting after the entry `ref`. `last`: the last entry returned, if the limit
+    /// has been reached.
     func cursor(
         after ref: KeyIndex.Ref, _ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, at main: Int64, given: Int, walked: Int64,
         last: KeyIndex.Ref = 0
@@ -191,7 +191,7 @@ extension KeyValueStore {
             total: main == .max ? Int64(count(key, end, at: main)) : nil)
     }
 
-    /// The rest of an answer in another order.
+    /// A cursor for a response that is not sorted by key.
     func cursor(over search: RangeSearch, _ options: RangeOptions, at main: Int64) -> RangeCursor {
         RangeCursor(search, options, hold(main))
     }

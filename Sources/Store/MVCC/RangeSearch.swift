@@ -1,6 +1,6 @@
-// Finds the pairs of an answer that is sorted by something else than the key: all keys of the range have to be looked at before the first
-// pair is known. That may be millions, so the search goes on from turn to turn, at a revision that its cursor holds. With a small limit
-// only the best pairs so far are kept, in order; otherwise all are collected and then sorted.
+// Finds the pairs of a response that is not sorted by key. Every key of the range must be visited before the first pair is known. There may
+// be millions, so the search spans loop iterations, at a revision that its cursor pins. With a small limit only the top pairs so far are
+// kept, in order; otherwise all pairs are collected and then sorted.
 //
 //     step, step, ... until it is done  ->  count, more, pairs 0 ..< pairCount
 
@@ -9,7 +9,7 @@ import Primitives
 final class RangeSearch {
     /// 24 bytes: there may be one for each key of the store.
     private struct Found {
-        /// What the answer is sorted by. For values it is the place in `values`, or 0 where only the best are kept.
+        /// The sort key. When sorting by value it is the position in `values`, or 0 if only the top pairs are kept.
         var rank: Int64
         var version: ListedVersion
     }
@@ -19,22 +19,22 @@ final class RangeSearch {
     private(set) var isDone = false
     private let options: RangeOptions
     private let first: [UInt8]
-    /// Where looking goes on.
+    /// The key at which the scan resumes.
     private var from: [UInt8]
     private let end: [UInt8]
     private let isOpen: Bool
     private var isCollected = false
-    /// Without a filter, and in the order in which keys are found anyway, no more are looked at.
+    /// The most keys to consider. It is the limit plus one if the request has neither a filter nor an explicit sort order.
     private let seenMax: Int
     private let needsNumbers: Bool
-    /// How many of the best are kept, which is one more than the limit; nil when all are.
+    /// The number of top pairs to keep, which is the limit plus one; nil to keep all.
     private let bestCount: Int?
     private var found: [Found] = []
     private var sorting: SlicedSort<Found>?
-    /// When sorting by value: the beginning of each.
+    /// When sorting by value: a prefix of each value.
     private var values = ValueBeginnings()
     private let room: SortingRoom
-    /// Whether `room` knows the final number of pairs.
+    /// Whether the final number of pairs has been charged to `room`.
     private var isNoted = false
 
     init(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, in room: SortingRoom) {
@@ -59,16 +59,16 @@ final class RangeSearch {
         if !hasRoom && !isCollected { throw .noRoomToSort }
     }
 
-    /// So many can be moved aside for each key that is found.
+    /// The largest limit for which insertion into a sorted list is cheap enough.
     private static let smallLimit: Int64 = 1_000
 
     var more: Bool { found.count > pairCount }
     var pairCount: Int { options.limit > 0 ? min(Int(options.limit), found.count) : found.count }
 
-    /// Pairs in the order of the answer.
+    /// Pairs in the order of the response.
     subscript(_ place: Int) -> KeyVersion { found[place].version.version }
 
-    /// Goes on for about as many keys. Looking at a stored pair counts as much as many of them.
+    /// Advances by about `budget` keys. Reading a stored pair counts as many keys.
     func step(_ store: KeyValueStore, _ hold: RevisionHold, budget: Int) {
         var budget = budget
         if !isCollected { collect(store, hold, &budget) }
@@ -79,10 +79,10 @@ final class RangeSearch {
 
     private func collect(_ store: KeyValueStore, _ hold: RevisionHold, _ budget: inout Int) {
         let (index, first, start, end) = (store.index, first, from, end)
-        // Dead keys can be passed over quickly when nothing was written since.
+        // Deleted keys can be skipped quickly if nothing was written since the search began.
         let isNow = !store.isWriting && hold.revision >= store.currentRevision
         var scan = index.scan(from: start.rawSpan, to: end.rawSpan, isOpen: isOpen)
-        // Keys of the past can only be counted one by one.
+        // At a past revision, keys can only be counted one by one.
         while count < seenMax || !isNow {
             let ref = isNow ? index.nextAlive(&scan) : index.next(&scan)
             if ref == 0 { return finishCollecting() }
@@ -102,7 +102,7 @@ final class RangeSearch {
         finishCollecting()
     }
 
-    /// A long list that grows takes milliseconds each time it is moved.
+    /// Reserves capacity up front, because each reallocation of a long list takes milliseconds.
     private func makeRoom(_ store: KeyValueStore) {
         guard bestCount == nil, !options.filters else { return }
         let (first, end) = (first, end)
@@ -117,7 +117,7 @@ final class RangeSearch {
         guard options.accepts(create: version.createRevision, mod: version.revision.main) else { return }
         let rank: Int64 =
             switch options.target {
-            case .key: unreachable("a cursor goes along the keys by itself")
+            case .key: unreachable("a range sorted by key needs no search")
             case .version: version.version
             case .create: version.createRevision
             case .mod: version.revision.main
@@ -127,7 +127,7 @@ final class RangeSearch {
         if let bestCount { keep(new, amongBest: bestCount, store, &budget) } else { self.found.append(new) }
     }
 
-    /// It comes after its equals, as it does when all are sorted.
+    /// Inserts a pair after those that compare equal, as the full stable sort would.
     private func keep(_ new: Found, amongBest count: Int, _ store: KeyValueStore, _ budget: inout Int) {
         let descends = options.effectiveOrder == .descend
         func precedes(_ other: Found) -> Bool {

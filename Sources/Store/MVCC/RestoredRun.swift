@@ -1,9 +1,8 @@
-// A part of the stored revisions as a start needs them: checked, without their values, and in the order of keys.
+// A run of stored revisions, prepared for rebuilding the index at startup: validated, without values, and sorted by key.
 //
-// Revisions are stored in the order in which they were written, so their keys are all over the index. Taken one by one, each needs a
-// search from the root and finds nothing of its way in the processor's cache. In a run the keys are sorted, and most of them belong
-// beside the one before. Reading, checking and sorting need nothing of the index, so a store may have it done by another thread while
-// the index takes the run before (`OrderedStore.read`).
+// Revisions are stored in write order, so their keys are scattered over the index. Inserted one by one, each would need a descent from the
+// root with a cold CPU cache. In a sorted run most keys belong next to the previous one. Reading, validating and sorting do not need the
+// index, so a store may do them on another thread while the previous run is being inserted (`OrderedStore.read`).
 
 import Primitives
 
@@ -12,19 +11,19 @@ struct RunReader: PieceReader {
     /// With this many revisions in a run, a leaf of a large index gets several keys at a time. Tests use fewer.
     static let revisionsMost = 1_500_000
     static let keyBytesMost = 64 << 20
-    /// The rest after a saved index is mostly one or two million, and the first of them should not wait for the last.
+    /// The run size after a saved index. One or two million revisions usually follow it, and inserting should start before all are read.
     static let laterMost = 250_000
 
     private var revisionsMost: Int
     private var from: [UInt8] = []
     private var isAtEnd = false
-    /// Deletions that are to be taken in their place among the revisions.
+    /// Compacted deletions, which are merged into the stored revisions in order.
     private var forgotten = Forgotten.List()
     private var check = RevisionCheck()
 
     init(revisionsMost: Int = RunReader.revisionsMost) { self.revisionsMost = revisionsMost }
 
-    /// Leaves out what a saved index has.
+    /// Skips the revisions that a saved index already contains.
     mutating func begin(after revision: Int64, _ forgotten: Forgotten.List) {
         from = RevisionKey.encode(Revision(main: revision + 1))
         revisionsMost = min(revisionsMost, RunReader.laterMost)
@@ -54,18 +53,18 @@ struct RunReader: PieceReader {
 }
 
 struct RestoredRun: Sendable {
-    /// There are many of them, so this one is small.
+    /// Kept small, because a run has over a million items.
     private struct Item {
         var main: Int64
         var sub: UInt32
         var keyStart: UInt32
         var keyCount: UInt32
         var storedBytes: UInt32
-        /// Its place among the `details`; nil for a key's first revision without a lease, as most are.
+        /// The position in `details`; nil in the common case of a key's first revision without a lease.
         var detail: UInt32?
 
         var revision: Revision { Revision(main: main, sub: Int64(sub)) }
-        /// Where its key is among those of the run.
+        /// The position of the key in `keys`.
         var key: Range<Int> { Int(keyStart)..<Int(keyStart) + Int(keyCount) }
     }
 
@@ -76,13 +75,13 @@ struct RestoredRun: Sendable {
         var lease: Int64
     }
 
-    /// Where an item is, with the eight bytes of its key that follow what all keys of the run have in common.
+    /// A sort record: an item's position, and the eight bytes of its key that follow the run's common prefix.
     private struct Place {
         var head: UInt64
         var item: UInt32
     }
 
-    /// Why the records end here, if they cannot be right.
+    /// Set if the run ends at an invalid record.
     private(set) var failure: RestoreError?
     private(set) var newestRevision: Int64 = 0
     /// Stored revisions without a key.

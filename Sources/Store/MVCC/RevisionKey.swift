@@ -27,10 +27,10 @@ package enum RevisionKey {
         }
     }
 
-    /// Writes the key of a put over what is there, which costs a quarter of appending it.
+    /// Overwrites bytes with the key of a put, which costs a quarter of appending it.
     @inline(__always)
     static func write(_ revision: Revision, over bytes: inout [UInt8], at start: Int = 0) {
-        invariant(start >= 0 && start <= bytes.count - putCount, "a key of \(putCount) bytes has room")
+        invariant(start >= 0 && start <= bytes.count - putCount, "a key of \(putCount) bytes fits into the buffer")
         unsafe bytes.withUnsafeMutableBytes { place in
             unsafe place.storeBytes(of: UInt64(bitPattern: revision.main).bigEndian, toByteOffset: start, as: UInt64.self)
             unsafe place[start &+ 8] = 0x5f

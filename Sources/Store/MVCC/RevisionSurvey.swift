@@ -1,16 +1,16 @@
-// Finds out, a slice at a time, which watchers want something of a large revision, and between which of its changes that lies. One
-// look at each change serves all watchers, and nothing is kept but three numbers for each who is concerned.
+// Determines, in slices, which watchers match changes of a large revision, and in which span of its changes. One pass over the changes
+// serves all watchers, and only three numbers are kept per matching watcher.
 
 import Primitives
 
 struct RevisionSurvey {
-    /// Where the events of one watcher are.
+    /// The span of changes that contains one watcher's events, and their number.
     struct Share {
         var changes: Range<Int64>
         var count: Int
     }
 
-    /// Keeps the changes and their previous pairs.
+    /// Protects the changes and their previous pairs from compaction.
     let hold: RevisionHold
     private(set) var shares: [WatchHub.Number: Share] = [:]
     private var left: Range<Int64> = 0..<Int64.max
@@ -19,7 +19,7 @@ struct RevisionSurvey {
 
     var main: Int64 { hold.revision + 1 }
 
-    /// Goes on with the watchers in `index`. True when all changes were seen.
+    /// Matches the next changes against the watchers in `index`. Returns true when all changes have been visited.
     mutating func step(_ store: KeyValueStore, _ index: WatcherIndex, _ watchers: [WatchHub.Watcher], weightMax: Int) -> Bool {
         var (matched, weight) = ([WatchHub.Number](), 0)
         let main = main

@@ -1,31 +1,31 @@
-// What a member leaves behind when it stops, so that its next start need not read every revision again: the index as it was in memory,
-// the queues of compactions, and the keys of leases.
+// The state that a member saves at shutdown, so that its next start need not read every revision: a memory image of the index, the
+// compaction queues, and the keys of leases.
 //
 //     numbers | superseded, tombstones, orphans | tree and arena | keys with their leases
 //
-// Blocks of the arena refer to each other by numbers that hold wherever the blocks are, so they are written and read as they are. That
-// makes ten million keys a matter of a second. A member that serves cannot stand still for so long, and writes `SavedKeys` instead.
+// Arena blocks refer to each other by position-independent references, so they are written and read verbatim. Ten million keys take about a
+// second. A running member cannot pause that long, and writes `SavedKeys` instead.
 //
-// Either is the index as of one revision. Who keeps the file must know what has happened to the store since (`SavedIndexFile`). With any
-// doubt the index is built from the revisions.
+// Both formats hold the index as of one revision. The store that keeps the file must track what has happened since (`SavedIndexFile`). In
+// any doubt, the index is rebuilt from the revisions.
 
 import Primitives
 
-/// Keeps what is written, in order. If that fails, nothing is there to be read.
+/// Stores chunks of bytes in order. If a write fails, the saved index is discarded.
 package protocol SavedIndexWriter: AnyObject {
     func write(_ bytes: RawSpan)
 }
 
-/// Gives the bytes back in the same portions.
+/// Returns the bytes in the chunks in which they were written.
 package protocol SavedIndexReader: AnyObject {
-    /// Fills the memory. False when these are not the bytes that were written.
+    /// Fills `memory` with the next chunk. Returns false if its size or content differs from what was written.
     @unsafe func read(into memory: UnsafeMutableRawBufferPointer) -> Bool
 }
 
-/// A saved index that fits the store, and what the store alone no longer tells.
+/// A saved index that matches the store, with the deletions that the store's revisions no longer show.
 package struct SavedIndexFile {
     package var reader: any SavedIndexReader
-    /// `StoreBatch.forget`, one after the other. Some of it may be older than the index, or still be in the store.
+    /// The records of `StoreBatch.forget`, concatenated. Some may be older than the index, or still be in the store.
     package var forgotten: [UInt8]
 
     package init(_ reader: any SavedIndexReader, forgotten: [UInt8]) {
@@ -56,7 +56,7 @@ extension SavedIndexReader {
 }
 
 struct SavedIndex {
-    /// Raise this whenever the same bytes would mean something else: here, and in KeyArena, KeyIndex, KeyNodes and KeyEntries.
+    /// Increment this whenever the meaning of the bytes changes: here, or in KeyArena, KeyIndex, KeyNodes or KeyEntries.
     /// `SavedIndexTests` has a file of this layout.
     static let layout: UInt64 = 1
 
@@ -69,7 +69,7 @@ struct SavedIndex {
     private(set) var orphans: [(revision: Revision, isTombstone: Bool)] = []
     private(set) var leases: [(key: [UInt8], lease: Int64)] = []
 
-    /// Nil when something was written by another program, or is not what was written.
+    /// Nil if the file has another release's layout, or is damaged.
     init?(_ file: any SavedIndexReader, _ breather: Breather = Breather()) {
         guard let head = file.numbers(9) else { return nil }
         func signed(_ i: Int) -> Int64 { Int64(bitPattern: head[i]) }
@@ -134,10 +134,10 @@ struct SavedIndex {
 }
 
 extension KeyValueStore {
-    /// A smaller index is made from the revisions in less time than a commit takes.
+    /// A smaller index is rebuilt from the revisions in less time than a commit takes.
     private static let savedBytesMin = 8 << 20
 
-    /// One that consists mostly of free blocks is better made anew: it will be smaller.
+    /// False for a small index, and for one that is mostly free blocks, which a rebuild would shrink.
     package var isIndexWorthSaving: Bool {
         indexUsedBytes >= KeyValueStore.savedBytesMin && indexUsedBytes >= indexAllocatedBytes / 2
     }

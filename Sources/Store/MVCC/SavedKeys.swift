@@ -1,15 +1,15 @@
-// The index as of one revision, written in the order of keys while the store goes on. What changes meanwhile has newer revisions, and
-// compactions keep what is still to be written (`RevisionHold`). So nobody waits for it, and nothing is copied.
+// Saves the index as of one revision, in key order, while the store keeps serving. Concurrent changes have newer revisions, and compaction
+// keeps what is still to be written (`RevisionHold`). Saving therefore blocks nothing and copies nothing.
 //
 //     numbers | orphans | { byte count | keys }... | 0
 //     key     = prefix shared with the key before, length of the rest, the rest, 4 x versions + flags, versions, create, version, lease
 //     version = main (minus that of the one before), 2 x sub + tombstone, stored bytes                  (all numbers are varints)
 //
-// A start takes only later revisions from the store (`KeyValueStore+Restore`).
+// The next start reads only later revisions from the store (`KeyValueStore+Restore`).
 
 import Primitives
 
-/// Portions of a saved index, for another thread to write.
+/// Chunks of a saved index, to be written by another thread.
 package struct SavedPortions: Sendable {
     private var portions: [[UInt8]] = []
 
@@ -31,7 +31,7 @@ package struct IndexWalk {
     fileprivate var from: [UInt8] = []
     package fileprivate(set) var isFinished = false
 
-    /// How many revisions the saved index will have that the one before has not.
+    /// The number of revisions that this saved index has and the previous one lacks.
     fileprivate let revisions: Int
 
     fileprivate init(_ hold: RevisionHold, revisions: Int, _ head: [UInt64], _ orphans: [UInt64]) {
@@ -45,7 +45,7 @@ package struct IndexWalk {
     package var revision: Int64 { hold.revision }
     package var bytesReady: Int { keys.count }
 
-    /// What was gathered since the last time.
+    /// Returns what was encoded since the last call.
     package mutating func take() -> SavedPortions {
         if !keys.isEmpty {
             ready.add([UInt64(keys.count)])
@@ -58,14 +58,14 @@ package struct IndexWalk {
 }
 
 enum SavedKeys {
-    /// Raise this whenever the same bytes would mean something else. `SavedIndexTests` has a file of this layout.
+    /// Increment this whenever the meaning of the bytes changes. `SavedIndexTests` has a file of this layout.
     static let layout: UInt64 = 1001
 
     private static let (hasDetails, hasLease): (UInt64, UInt64) = (1, 2)
 
     // MARK: Writing
 
-    /// Appends what a key was at a revision; nothing if it did not exist yet.
+    /// Appends a key's versions up to the saved revision; nothing if the key did not exist yet.
     fileprivate static func append(_ ref: KeyIndex.Ref, _ index: KeyIndex, _ walk: inout IndexWalk, _ lease: (RawSpan) -> Int64) {
         let (entries, latest, revision) = (index.entries, index.entries.latest(ref), walk.revision)
         let isLatest = latest.revision.main <= revision
@@ -82,7 +82,7 @@ enum SavedKeys {
         walk.last.removeLast(walk.last.count - shared)
         walk.last.append(key.extracting(shared..<key.byteCount))
 
-        // What was changed later is changed again at the start, and then gets its details from the store.
+        // A key that was changed after the saved revision gets its details from the store, when the next start replays that change.
         let hasDetails = isLatest && !latest.isTombstone && (latest.version != 1 || latest.createRevision != latest.revision.main)
         let lease = isLatest && !latest.isTombstone ? lease(key) : 0
         FieldWriter.varint(
@@ -104,7 +104,7 @@ enum SavedKeys {
 
     // MARK: Reading
 
-    /// Calls `take` for each version, those of a key in the order of revisions. False when it is not what was written.
+    /// Calls `take` for each version, in revision order within a key. Returns false if the file is damaged.
     static func read(
         _ file: any SavedIndexReader, _ take: (_ key: RawSpan, _ version: KeyVersion, _ lease: Int64) -> Void
     ) -> Bool {
@@ -155,7 +155,7 @@ enum SavedKeys {
     }
 }
 
-/// Numbers one behind the other.
+/// Reads consecutive varints.
 private struct Varints: ~Escapable {
     private let bytes: RawSpan
     private var offset = 0
@@ -168,7 +168,7 @@ private struct Varints: ~Escapable {
     @inline(__always) @_lifetime(self: copy self)
     mutating func next() -> UInt64? { bytes.varint(at: &offset) }
 
-    /// The next bytes, which are no numbers.
+    /// Skips `count` raw bytes and returns their range.
     @_lifetime(self: copy self)
     mutating func skip(_ count: UInt64) -> Range<Int>? {
         guard count <= UInt64(bytes.byteCount - offset) else { return nil }
@@ -191,7 +191,7 @@ extension KeyValueStore {
         return IndexWalk(RevisionHold(currentRevision, held), revisions: unsavedRevisions, head, orphans)
     }
 
-    /// The store keeps what was saved, and everything that was committed while it was.
+    /// Called when the store has adopted the saved index. Until then it must have kept everything committed during the save.
     package func keeps(_ walk: IndexWalk) {
         savedRevision = walk.revision
         unsavedRevisions -= walk.revisions
@@ -206,7 +206,7 @@ extension KeyValueStore {
             if ref == 0 { return walk.isFinished = true }
             SavedKeys.append(ref, index, &walk, lease)
         }
-        // Behind the last one of them, if it is still there by then.
+        // The next call resumes at the following key, or after it if it has been removed by then.
         let following = index.next(&scan)
         if following == 0 { return walk.isFinished = true }
         walk.from = [UInt8](index.key(following))

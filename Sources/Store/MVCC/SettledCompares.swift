@@ -1,7 +1,7 @@
-// Evaluates compares of very many keys from turn to turn, outside the log: for a transaction that only reads, or for the checks of a
-// proposer. All of them see the revision at which the first began. If that is compacted meanwhile, they begin again.
+// Evaluates compares over very many keys across several loop iterations, outside the Raft log: for a read-only transaction, or for a
+// proposer's checks. All compares see the revision at which the first one started. If that revision is compacted, they restart.
 //
-//     step, step, ... until it is done  ->  readOnlyTxn(compares:) or checkDirectRanges(compares:), in the same turn
+//     step, step, ... until it is done  ->  readOnlyTxn(compares:) or checkDirectRanges(compares:), in the same loop iteration
 
 import Primitives
 import Protobuf
@@ -12,16 +12,16 @@ package final class SettledCompares {
     private(set) var path: [Bool] = []
 
     private let request: [UInt8]
-    /// Transactions on the path that are not decided; the last one is next.
+    /// A stack of the transactions on the path that are not decided yet.
     private var open: [[UInt8]] = []
-    /// How many compares of that one hold.
+    /// The number of compares that have succeeded in the transaction on top of the stack.
     private var passed = 0
-    /// Where the present compare goes on, and whether it has met a key.
+    /// The key at which the current compare resumes, and whether it has found any key.
     private var walk: (from: [UInt8], hasKeys: Bool)?
 
     package init(_ request: [UInt8]) { self.request = request }
 
-    /// Goes on for about as many keys. True when everything is decided.
+    /// Advances by about `budget` keys. Returns true when all compares are decided.
     package func step(_ store: KeyValueStore, budget: Int) -> Bool {
         if revision == 0 || revision < store.compactedRevision {
             (revision, path, open, passed, walk) = (store.currentRevision, [], [request], 0, nil)

@@ -1,14 +1,14 @@
-// The keys of a store as other threads may look at them, until its owner changes something. Before every change the store calls
-// `hide`, which must return only when nobody looks any more, and nobody will.
+// A read-only view of the key index for other threads, valid until the owner changes the store. Before every change the store calls `hide`,
+// which must return only when no thread uses the view and none will start to.
 //
-// The index is shared, and looking at it writes nothing. Pending revisions are a copy, which costs nothing as long as it is dropped
-// in `hide`.
+// The index is shared, and reading it writes nothing. The pending revisions are a copy-on-write copy, which costs nothing as long as `hide`
+// drops it.
 
 import Primitives
 
 // Safe to share under the rule above.
 package struct ShownKeys: @unchecked Sendable {
-    /// A heavier answer is not a small one. See `RangeOptions.weight`.
+    /// The weight limit for responses served from this view. See `RangeOptions.weight`.
     private static let weightMax = 64 << 10
 
     package let revision: Int64
@@ -17,8 +17,8 @@ package struct ShownKeys: @unchecked Sendable {
     fileprivate let firstPending: Revision
     fileprivate let openBatch: (number: UInt64, bytes: [UInt8])
 
-    /// Finds the pairs of a small range of the present, in the order of keys; nil for any other. They can be read later, from a view of
-    /// the store that was opened while these keys were shown.
+    /// Locates the pairs of a small range at the current revision, in key order; nil for any other range. Read them later from a store view
+    /// that was opened while this view was published.
     package func find(_ key: RawSpan, _ end: RawSpan, _ options: RangeOptions, into pairs: inout FoundPairs) -> RangeResult? {
         guard !options.visitsAll else { return nil }
         pairs.reset(options)
@@ -55,12 +55,12 @@ extension KeyValueStore {
     package var isShown: Bool { hideKeys != nil }
 
     package func show(hide: @escaping () -> Void) -> ShownKeys {
-        invariant(!isWriting && !isShown, "keys are shown once, between transactions")
+        invariant(!isWriting && !isShown, "the index is published once, between transactions")
         hideKeys = hide
         return ShownKeys(
             revision: currentRevision, index: index, pending: pending, firstPending: firstPending, openBatch: (batch.number, batch.bytes))
     }
 
-    /// The owner calls this, too, before it changes anything else that it has shown with the keys.
+    /// Retracts the published view. The owner also calls this before it changes any other state that it published with the view.
     package func hide() { if hideKeys != nil { hideKeys.take()?() } }
 }

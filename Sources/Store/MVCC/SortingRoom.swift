@@ -1,19 +1,19 @@
-// The memory for answers that are sorted as a whole (`RangeSearch`). They are the only ranges whose memory grows with their length, so
-// without a bound a thousand requests of twenty bytes would take all that the machine has.
+// The memory budget for ranges that must be sorted as a whole (`RangeSearch`). They are the only ranges whose memory grows with their
+// length, so without a limit a thousand 20-byte requests could exhaust the machine's memory.
 //
-// The oldest search may be of any size, so that every range can be answered. All others share `pairsMax`, and one that would need more is
-// refused. To let it wait would not do: the ranges of one transaction would wait for each other.
+// The oldest search may be of any size, so that every range can eventually be served. All others share `pairsMax`, and one that needs more
+// is refused. Waiting is not an option: the ranges of one transaction would deadlock.
 
 final class SortingRoom {
-    /// So many take no more memory than a piece of any other answer, and are not counted.
+    /// A search of up to this many pairs is not counted: it needs no more memory than a chunk of any other response.
     static let freePairs = 2_000
-    /// 48 MB, and up to 160 while they are sorted.
+    /// These pairs take 48 MB, and up to 160 MB during the sort.
     var pairsMax = 2_000_000
 
     /// The oldest first. There are about `pairsMax / freePairs` at most.
     private var taken: [(search: ObjectIdentifier, pairs: Int)] = []
 
-    /// Notes how many pairs a search has now. False when it should not collect more.
+    /// Records the current number of pairs of a search. Returns false if the search is over budget.
     func note(_ pairs: Int, of search: ObjectIdentifier) -> Bool {
         guard pairs > Self.freePairs else { return true }
         if let place = taken.firstIndex(where: { $0.search == search }) {

@@ -1,5 +1,5 @@
-// Reads a piece of history as it is stored, for programs that keep a copy of every change (`Changes.Read`). Any thread may do it. A
-// watcher would instead make the member's own thread build an event for each change.
+// Reads a part of the history in its stored form, for clients that keep a copy of every change (`Changes.Read`). It can run on any thread,
+// whereas a watcher would make the member's thread encode an event for each change.
 
 import Primitives
 
@@ -8,7 +8,7 @@ package struct StoredChanges: Sendable {
     package private(set) var records: [UInt8] = []
     /// All changes up to this revision are included.
     package private(set) var last: Int64
-    /// There are further changes in the store.
+    /// Whether the store has more changes after `last`.
     package private(set) var isMore = false
     /// If not 0, the requested revision was compacted, and the history begins here.
     package private(set) var compacted: Int64 = 0

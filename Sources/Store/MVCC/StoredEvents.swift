@@ -1,5 +1,5 @@
-// The events of one revision for one watcher, where that revision is too large to be encoded at once. They stay in the store, and are
-// read twice: to know the lengths of their messages, and at the pace of the client. Compactions leave them alone while this object lives.
+// One watcher's events in a revision that is too large to encode at once. The events stay in the store and are read twice: once to compute
+// the message lengths, and once at the client's pace. This object protects them from compaction while it lives.
 //
 //     measure ... measure -> ends        read ... read -> the `events` fields of these messages
 
@@ -11,7 +11,7 @@ package final class StoredEvents {
 
     /// Where messages end; there are several when the watcher wants fragments. Valid when it has been measured.
     package private(set) var ends: [Int] = []
-    /// The lowest revision that compactions must keep for it.
+    /// The lowest revision that compaction must keep for these events.
     package var revision: Int64 { hold.revision }
 
     /// The revision before that of the events, which has their previous pairs.
@@ -19,7 +19,7 @@ package final class StoredEvents {
     private let watcher: WatchHub.Watcher
     private let withPrevious: Bool
     private let messageBytesMax: Int
-    /// The changes of the revision, by their numbers, that are not measured and not read.
+    /// The sub-revisions that are still to be measured, and still to be read.
     private var unmeasured: Range<Int64>
     private var unread: Range<Int64>
     private var measuredBytes = 0
@@ -49,7 +49,7 @@ package final class StoredEvents {
         return unmeasured.isEmpty
     }
 
-    /// The next whole events, and no further one once they have `bytesMax`. There may be none, while other changes are passed.
+    /// Reads the next whole events, stopping once they reach `bytesMax`. The result may be empty while other changes are skipped.
     package func read(_ store: KeyValueStore, bytesMax: Int) throws(KeyValueError) -> WatchEventBlock {
         invariant(!unread.isEmpty, "as many events are read as were measured")
         var encoder = WatchEventEncoder()

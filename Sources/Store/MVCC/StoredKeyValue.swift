@@ -1,5 +1,5 @@
 // The stored form of one version of a key: an encoded mvccpb.KeyValue. These bytes are hashed, so they must be the same on every
-// member. Answers and events contain them too, so they are encoded once and then only copied.
+// member. Responses and events contain them too, so they are encoded once and then only copied.
 //
 //     0a key   10 create_revision   18 mod_revision   20 version   2a value (not when empty)   30 lease (not when 0)
 //
@@ -102,7 +102,7 @@ struct FieldReader: ~Escapable {
 }
 
 extension RawSpan {
-    /// Reads a number and moves behind it; nil when it does not end.
+    /// Reads a varint and advances `offset` past it; nil if it is truncated or too long.
     @inline(__always)
     func varint(at offset: inout Int) -> UInt64? {
         var result: UInt64 = 0
@@ -143,7 +143,7 @@ enum FieldWriter {
     @inline(__always)
     static func numberCount(_ value: Int64) -> Int { value == 0 ? 0 : 1 + varintCount(UInt64(bitPattern: value)) }
 
-    /// Reserves memory only once, because every stored pair in an answer comes through here.
+    /// Reserves memory only once, because every stored pair in a response comes through here.
     @inline(__always)
     static func bytes(_ tag: UInt8, _ payload: RawSpan, _ bytes: inout [UInt8]) {
         bytes.append(addingCapacity: 11 + payload.byteCount) { output in

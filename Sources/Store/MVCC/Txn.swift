@@ -2,18 +2,18 @@
 // are checked, and then they run in order, each seeing the effects of those before it. A transaction takes effect completely or not
 // at all, under one revision (docs/spec/requests.md#transactions).
 //
-// The request is read in place, and the answer is appended as encoded fields: `succeeded` and `responses` of a TxnResponse. The
+// The request is read in place, and the response is appended as encoded fields: `succeeded` and `responses` of a TxnResponse. The
 // caller writes the header before them, with the revision that the store has afterwards.
 
 import Primitives
 import Protobuf
 
-/// How to treat ranges directly in the branches of a logged transaction. Members that do not have to answer the client treat them
-/// differently, depending on the version (docs/spec/apply.md#logged-ranges).
+/// How to treat the top-level ranges of a logged transaction. On members that send no response to the client, this depends on the cluster
+/// version (docs/spec/apply.md#logged-ranges).
 package struct TxnRanges: Sendable {
     /// If a range names a revision that cannot be read, the whole transaction fails before it writes anything.
     package var areChecked = true
-    /// Whether a response is needed, because somebody waits for it.
+    /// Whether a client waits for the response.
     package var areAnswered = true
 
     /// Pairs beyond this weight are left for later (`TxnOutcome.rest`).
@@ -32,7 +32,7 @@ package struct TxnOutcome {
     package var changed: Bool
     /// A range that was not checked could not be read. The writes were done, and the client receives this error.
     package var rangeError: KeyValueError?
-    /// What follows the part of the answer that was appended.
+    /// The remainder of the response, after the part that was appended.
     package var rest: AnswerRest?
 }
 
@@ -44,7 +44,7 @@ extension KeyValueStore {
         _ request: RawSpan, ranges: TxnRanges = TxnRanges(), leaseExists: (Int64) -> Bool, changed: () -> Void = {},
         into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
-        // Compares are inside, so that the transaction can rest in those of very many keys.
+        // Compares run inside the write transaction, so that it can yield during compares over very many keys.
         beginWrite()
         defer { endWrite() }
         var run = try checkedRun(request, ranges, nil, leaseExists)
@@ -53,8 +53,8 @@ extension KeyValueStore {
         return TxnOutcome(succeeded: run.path[0], changed: !changes.isEmpty, rangeError: run.rangeError, rest: rest)
     }
 
-    /// The same for a transaction that only reads. It can also be answered while another one rests. With `compares`, the answer is
-    /// that of their revision.
+    /// Runs a read-only transaction. This is allowed while a write transaction has yielded. With `compares`, the response is as of their
+    /// revision.
     package func readOnlyTxn(
         _ request: RawSpan, compares: SettledCompares? = nil, weightMax: Int = .max, into body: inout [UInt8]
     ) throws(KeyValueError) -> TxnOutcome {
@@ -97,11 +97,11 @@ private struct TxnRun {
     let ranges: TxnRanges
     /// The next transaction on the path.
     var step = 0
-    /// For a transaction that only reads: the revision that it takes for the present.
+    /// For a read-only transaction: the revision that it treats as current.
     var revision: Int64?
     private var weightLeft: Int
     var rangeError: KeyValueError?
-    /// The answers of operations are first built here, because their length precedes them.
+    /// Reusable buffers. The response of each operation is built in one first, because its length precedes it.
     private var room: [[UInt8]] = []
 
     init(path: [Bool], ranges: TxnRanges) {
@@ -140,8 +140,8 @@ private struct TxnRun {
         }
     }
 
-    /// Checks the ranges of the outer transaction, up to a nested one that will be refused when the entry is applied. Of two
-    /// errors, the client is told the one that comes first in the request.
+    /// Checks the ranges of the outer transaction, up to a nested one that will be refused when the entry is applied. Of two errors, the
+    /// client receives the one that comes first in the request.
     mutating func checkDirectRanges(_ request: RawSpan, _ store: KeyValueStore) throws(KeyValueError) {
         var operations = next(request)
         while let bytes = operations.next() {
@@ -166,7 +166,7 @@ private struct TxnRun {
 
     // MARK: Operations
 
-    /// Returns what follows `body`: everything from the first operation on whose pairs are left for later.
+    /// Returns the remainder of the response after `body`. It starts at the first operation whose pairs are deferred.
     mutating func execute(_ request: RawSpan, _ store: KeyValueStore, _ body: inout [UInt8]) -> AnswerRest? {
         if path[step] { FieldWriter.number(0x10, 1, &body) }
         var rest: AnswerRest?
@@ -180,7 +180,7 @@ private struct TxnRun {
             case 2: inner = put(operation.requestPut, store, &response)
             case 3: inner = delete(operation.requestDeleteRange, store, &response)
             case 4:
-                // The header of a nested answer exists, but is empty.
+                // The header of a nested response exists, but is empty.
                 response.append(0x0a)
                 response.append(0)
                 inner = execute(operation.requestTxn, store, &response)
@@ -279,8 +279,8 @@ private struct TxnRun {
 }
 
 extension KeyValueStore {
-    /// A put whose conditions have been checked. A flag may ask to keep something that an earlier operation of the same transaction
-    /// deleted. Real members stop there; we continue with an empty value or no lease.
+    /// Applies a put whose preconditions have been checked. `ignore_value` or `ignore_lease` may refer to a key that an earlier operation
+    /// of the same transaction deleted. etcd crashes in that case; Covey continues with an empty value or no lease.
     package func put(_ request: borrowing PutRequestView) {
         do throws(KeyValueError) {
             if request.ignoreValue {

@@ -1,4 +1,4 @@
-// To sort by value without holding all values, only their beginnings are kept. Where two of these are equal, the store decides.
+// Sorts by value without holding all values, by keeping only a prefix of each. If two prefixes are equal, the stored values decide.
 
 import Primitives
 
@@ -18,7 +18,7 @@ struct ValueBeginnings {
         return number
     }
 
-    /// Below zero when the first value comes first; nil when the beginnings do not tell.
+    /// Negative if the first value sorts first; nil if the prefixes are equal.
     func order(_ one: Int, _ other: Int) -> Int? {
         let (bytes, size) = (bytes, Self.keptBytes)
         let all = bytes.rawSpan

@@ -42,8 +42,8 @@ package struct WatchDelivery {
 
 /// The receiver of deliveries. It must not call back into the hub.
 package protocol WatchSink: AnyObject {
-    /// Accepts a delivery as a whole, or returns false when the stream has no room. In that case the hub delivers nothing more to
-    /// the stream until `WatchHub.resume` is called.
+    /// Accepts a delivery as a whole, or returns false if the stream's buffer is full. In that case the hub delivers nothing more to the
+    /// stream until `WatchHub.resume` is called.
     func deliver(_ delivery: WatchDelivery) -> Bool
 }
 

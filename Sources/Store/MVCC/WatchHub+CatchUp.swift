@@ -2,8 +2,8 @@
 // that any of them needs. Each watcher gets its part of the slice in one message (at most 1000 revisions). A watcher that has
 // reached the current revision is synced; the others wait for the next pass.
 //
-// A slice ends between revisions, so that the events of one revision stay together. It ends before a revision that is more than a slice
-// by itself. The next calls survey that one (`Passage`), and its events stay in the store until they are sent.
+// A slice ends between revisions, so that the events of one revision stay together. It also ends before a revision that is larger than a
+// whole slice. The following calls scan that revision (`Passage`), and its events stay in the store until they are sent.
 
 import Primitives
 
@@ -15,7 +15,7 @@ extension WatchHub {
     struct Passage {
         var survey: RevisionSurvey
         var index: WatcherIndex
-        /// They are lagging, but not in the queue.
+        /// The watchers that wait for the scan. They are lagging, but not in the queue.
         var waiting: [(watcher: Number, ticket: Int32)] = []
     }
 
@@ -54,7 +54,7 @@ extension WatchHub {
         passage?.waiting.append((number, ticket))
     }
 
-    /// Takes the watchers for a pass from the front of the queue. Their stream must have room, and their history must still exist.
+    /// Takes the watchers for a pass from the front of the queue. Skips those whose stream is blocked or whose history was compacted.
     private func pick(_ store: KeyValueStore, _ sink: some WatchSink) -> [Number] {
         var picked: [Number] = []
         while picked.count < WatchHub.passWatchersMax, let number = takeLagging() {
@@ -78,7 +78,7 @@ extension WatchHub {
             var main: Int64
             var isDelete: Bool
             var stored: Range<Int>
-            /// Only where a watcher wants it.
+            /// The previous pair; set only if a watcher requested it.
             var previous: [UInt8]?
         }
 
@@ -88,7 +88,7 @@ extension WatchHub {
         var hits: [(watcher: Number, change: Int32)] = []
         /// The slice contains everything up to this revision.
         var through: Int64 = 0
-        /// The revision after it is a large one.
+        /// Whether the slice ends because the next revision is too large for a slice.
         var endsEarly = false
     }
 
@@ -106,7 +106,7 @@ extension WatchHub {
         var main: Int64 = 0
         var wantedMains = 0
         var lastWanted: Int64 = 0
-        // What there was when the present revision began.
+        // `before`: the totals at the start of the current revision.
         var (weight, before) = (0, (weight: 0, hits: 0))
         store.scanRecords(
             from: RevisionKey.encode(Revision(main: from)),
@@ -114,8 +114,8 @@ extension WatchHub {
         ) { key, stored in
             guard let (revision, isTombstone) = RevisionKey.decode(key) else { return true }
             if revision.main != main {
-                // A few large pairs, up to some four megabytes, are one message as they are from etcd. To copy them is quick.
-                // Many small ones are dearer; a thousand of the smallest still fit.
+                // A few large pairs, up to about 4 MB, go into one message, as in etcd: copying them is fast. Many small pairs cost more
+                // per byte, so their limit is lower; a thousand of the smallest still fit.
                 let weightMax = budget - left < 8 ? 2 * sliceWeight : sliceWeight / 3
                 let isFull = left <= 0 || wantedMains >= WatchHub.messageRevisionsMax || weight >= weightMax
                 if main != 0 && (isFull || store.breather.hasWaitedForDisk()) {

@@ -1,8 +1,8 @@
-// Tells synced watchers of the last transaction. Nearly always that is done at once, with events that are encoded once for all who
-// want the same. What is more than a slice of work becomes `News`, and the owner serves others in between:
+// Notifies synced watchers of the last transaction. This nearly always happens at once, and watchers that want the same events share their
+// encoding. More than one slice of work is deferred as `News`, and the owner serves other requests in between:
 //
-//     very many watchers                       the first are told at once, the others by `tellMore`
-//     very many changes, large or cold pairs   `tellMore` finds out who is concerned, and tells them where their events are
+//     very many watchers                       the first are notified at once, the others by `tellMore`
+//     very many changes, large or cold pairs   `tellMore` finds the matching watchers, and delivers references to their stored events
 
 import Primitives
 
@@ -11,17 +11,17 @@ extension WatchHub {
         let revision: Int64
         var survey: RevisionSurvey?
         var isSurveying = false
-        /// Who is still to be told, and their events; nil for their share of the survey.
+        /// The watchers still to be notified, with their events. A nil block means that the events are in the survey.
         var untold: [(watcher: Number, block: WatchEventBlock?)] = []
     }
 
-    /// While this is true there may be no other transaction.
+    /// Whether notifications are pending. No other transaction may run until they are done.
     package var isTelling: Bool { news != nil }
 
     private var toldAtOnceMax: Int { max(1, sliceWeight >> 10) }
 
     package func notify(_ store: KeyValueStore, _ sink: some WatchSink) {
-        invariant(news == nil, "watchers have heard of one transaction before there is another")
+        invariant(news == nil, "watchers are notified of one transaction before the next one runs")
         guard synced.count > 0, let main = store.changes.first?.revision.main else { return }
         guard findHits(store, main) else {
             news = News(revision: main, survey: RevisionSurvey(main, store), isSurveying: true)
@@ -41,7 +41,7 @@ extension WatchHub {
         if !untold.isEmpty { news = News(revision: main, untold: untold) }
     }
 
-    /// Does a part of a slice of work.
+    /// Continues the pending notifications for a fraction of a slice.
     package func tellMore(_ store: KeyValueStore, _ sink: some WatchSink) {
         guard var news = news.take() else { return }
         defer { if news.isSurveying || !news.untold.isEmpty { self.news = news } }
@@ -52,7 +52,7 @@ extension WatchHub {
         }
         for _ in 0...toldAtOnceMax / 4 {
             guard let (number, block) = news.untold.popLast() else { return }
-            // Meanwhile it may have ended, and its number may belong to another one.
+            // The watcher may have ended meanwhile, and its number may have been reused.
             guard watchers[Int(number)].state == .synced, watchers[Int(number)].next <= news.revision else { continue }
             if let block {
                 told(number, news.revision, deliver(block, to: number, revision: news.revision, sink))
@@ -67,8 +67,8 @@ extension WatchHub {
         if hadRoom { watchers[Int(number)].next = revision + 1 } else { unsync(number, next: revision) }
     }
 
-    /// Lists who wants which change, by watcher. False when that, or the events, would be more than a slice of work, as they are when
-    /// previous pairs have to come from the disk.
+    /// Lists the matching changes of each watcher. Returns false if matching or encoding would take more than one slice of work, as it does
+    /// when previous pairs must be read from disk.
     private func findHits(_ store: KeyValueStore, _ main: Int64) -> Bool {
         hits.removeAll(keepingCapacity: true)
         let isOne = store.changes.count == 1

@@ -1,4 +1,4 @@
-// Keeps track of all watchers: which changes each wants, and up to which revision it has been told.
+// Keeps track of all watchers: which changes each wants, and up to which revision it has been notified.
 //
 //               create (start <= current)            caught up
 //     (new) ----------------------------> lagging -------------> synced
@@ -9,14 +9,13 @@
 //
 // - synced: has everything up to the current revision; gets a change when it is made (`notify`), found by key.
 // - lagging: reads its way up from the store, in slices (`catchUp`), many watchers in one pass.
-// - parked: its stream has no room; waits for `resume`, then lags.
+// - parked: its stream's buffer is full; waits for `resume`, then lags.
 //
-// Promises to each watcher: every change in its range from its start on, once, in revision order; all events of a revision
-// in one delivery; or one cancel, when compaction took what it needs. `next` is the revision up to which (exclusive)
-// everything was delivered; it moves only when the sink took a delivery. That is why nothing is lost, repeated or
-// reordered, however often a stream is full.
+// Guarantees to each watcher: every change in its range from its start revision on, exactly once and in revision order; all events of a
+// revision in one delivery; or one cancellation, if compaction removed what it needs. Everything before revision `next` was delivered, and
+// `next` advances only when the sink accepts a delivery. So nothing is lost, repeated or reordered, however often a stream is full.
 //
-// The owner calls `notify` after each transaction, `tellMore` while `isTelling`, and `catchUp` while it says there is more. No clocks here:
+// The owner calls `notify` after each transaction, `tellMore` while `isTelling`, and `catchUp` until it returns true. The hub has no clock:
 // the owner calls `progressTick` when a stream's interval has passed.
 
 import Primitives
@@ -109,7 +108,7 @@ package final class WatchHub {
     /// About a millisecond of work (see `weight`). The events of a heavier revision are not encoded here, but left in the store.
     package var sliceWeight = 1 << 20
 
-    /// What it costs to look at a stored change. Finding it costs as much as copying some hundred bytes.
+    /// The cost of visiting a stored change, in copied bytes. Finding the change costs as much as copying a few hundred bytes.
     static func weight(_ storedBytes: Int) -> Int { 256 + storedBytes / 2 }
 
     var watchers: [Watcher] = []
@@ -118,7 +117,7 @@ package final class WatchHub {
     private var freeStreams: [StreamNumber] = []
 
     var synced: WatcherIndex
-    /// Lagging watchers in the order of their turns. An entry with an outdated ticket is ignored.
+    /// The queue of lagging watchers. An entry with an outdated ticket is ignored.
     private var turns = PagedList<(watcher: Number, ticket: Int32)>()
     private var lastTicket: Int32 = 0
     private(set) var laggingCount = 0
@@ -126,9 +125,9 @@ package final class WatchHub {
     var passIndex: WatcherIndex
     var passPlaces: [Number: Int32] = [:]
 
-    /// The large revision that some lagging watchers have come to.
+    /// The scan of a large revision that some lagging watchers have reached.
     var passage: Passage?
-    /// What synced watchers have not heard of the last transaction yet.
+    /// The notifications of the last transaction that are still pending.
     var news: News?
     let seed: UInt64
 
@@ -170,7 +169,7 @@ package final class WatchHub {
         freeStreams.append(stream)
     }
 
-    /// Called when the stream has room again.
+    /// Called when the stream can accept deliveries again.
     package func resume(_ stream: StreamNumber) {
         check(stream)
         streams[Int(stream)].isBlocked = false
@@ -193,7 +192,7 @@ package final class WatchHub {
 
     // MARK: Watchers
 
-    /// Registers a watcher and returns its id. The caller must answer "created" before the hub continues.
+    /// Registers a watcher and returns its id. The caller must send the "created" response before the hub continues.
     package func create(_ request: WatcherRequest, on stream: StreamNumber, _ store: KeyValueStore) throws(WatchError)
         -> Int64
     {
@@ -256,7 +255,7 @@ package final class WatchHub {
 
     // MARK: Progress
 
-    /// Answers a progress request, but only if all watchers of the stream are up to date.
+    /// Responds to a progress request, but only if all watchers of the stream are up to date.
     package func progressRequest(_ stream: StreamNumber, _ store: KeyValueStore, _ sink: some WatchSink) {
         check(stream)
         let state = streams[Int(stream)]
@@ -297,7 +296,7 @@ package final class WatchHub {
 
     // MARK: States
 
-    /// False when the stream has no room.
+    /// Returns false if the stream is blocked.
     func deliver(_ block: WatchEventBlock, to number: Number, revision: Int64, _ sink: some WatchSink) -> Bool {
         let isSplit = watchers[Int(number)].options.contains(.fragments)
         let cuts = isSplit ? block.cuts(messageMax: messageBytesMax, envelope: envelopeBytes) : []
@@ -417,7 +416,7 @@ extension KeyValueStore {
         index.version(of: key, at: main - 1).map { 256 + WatchHub.weight(fieldBytes($0, keysOnly: false)) } ?? 0
     }
 
-    /// The same by a look at the pair itself, which shows the breather whether it is in memory.
+    /// Like `previousWeight`, but reads the pair, so that the yield point notices whether it had to come from disk.
     func lookAtPrevious(_ key: RawSpan, _ main: Int64) -> Int {
         guard let version = index.version(of: key, at: main - 1) else { return 0 }
         var bytes = 0

@@ -18,12 +18,12 @@ package enum Bootstrap {
         return restart
     }
 
-    /// Turns what a member was restarted with into a cluster of itself alone. `known` are all ids that its snapshot's
-    /// configuration and the configuration changes in its log name (added and not removed since). Returns the entries
-    /// that were appended: the caller writes them, and the hard state, before it starts the node.
+    /// Turns a member's restart state into that of a single-member cluster. `known`: all IDs in the snapshot's configuration and the log's
+    /// configuration changes (added and not removed since). Returns the appended entries, which the caller must write, with the hard state,
+    /// before it starts the node.
     ///
-    /// Entries that are not known to be committed become so. A member learns of a commit only after it happened, so that
-    /// the last ones may have been acknowledged; the others are writes whose end nobody was told. (etcd drops them all.)
+    /// All uncommitted entries are committed. A member learns of a commit only after the fact, so its last entries may have been
+    /// acknowledged to clients; the others are writes with an unknown outcome. (etcd drops them all.)
     package static func forceNewCluster(
         _ restart: inout RaftNode.Restart, self id: MemberID, known: [MemberID], addSelf: () -> Bytes,
         remove: (MemberID) -> Bytes
@@ -35,7 +35,7 @@ package enum Bootstrap {
             index += 1
             appended.append(Entry(term: term, index: index, kind: .confChange, data: data))
         }
-        // Self first: the voters must never be none.
+        // Add this member first, so that there is always a voter.
         if !known.contains(id) { append(addSelf()) }
         for other in known.sorted() where other != id { append(remove(other)) }
         restart.entries += appended

@@ -1,4 +1,4 @@
-// The voters and learners of a cluster. While a change of several members is under way, the configuration is joint:
+// The voters and learners of a cluster. While a change of several members is in progress, the configuration is joint:
 // `votersOutgoing` holds the old voters, and every decision needs a majority of both groups. All lists are sorted, so that members
 // encode and compare the same bytes.
 

@@ -1,5 +1,5 @@
-// One entry of the replicated log. Raft does not look at the payload and never copies it: the same bytes travel from the proposer
-// to the log, the disk, the peers and the state machine.
+// One entry of the replicated log. Raft neither interprets nor copies the payload: the same bytes travel from the proposer to the log, the
+// disk, the peers and the state machine.
 
 import Primitives
 

@@ -29,7 +29,7 @@ package struct SoftState: Equatable, Sendable {
     }
 }
 
-/// The answer to a read request. All reads that wait under `token` may run once the member has applied up to `index`.
+/// The response to a read request. All reads that wait under `token` may run once the member has applied up to `index`.
 package struct ReadState: Equatable, Sendable {
     package var index: LogIndex
     package var token: Bytes

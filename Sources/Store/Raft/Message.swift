@@ -2,7 +2,7 @@
 // they fill. In short, these fields have a meaning:
 //
 //   append            term, index and logTerm of the entry before, entries, commit
-//   appendResponse    index (matched), or reject: index echoes, rejectHint and logTerm say where to go on
+//   appendResponse    index (matched), or reject: index echoes, rejectHint and logTerm show where to retry
 //   vote, preVote     term (pre-vote: own + 1), index and logTerm of the last entry, context on a transfer
 //   heartbeat(R.)     commit (never beyond what the target acknowledged), context = confirmation round of reads
 //   propose           term 0, entries with kind and data only
@@ -75,7 +75,7 @@ package struct Message: Equatable, Sendable {
         self.context = context
     }
 
-    /// Marks a vote request that the leader itself has asked for. Voters then answer although they still hear from the leader.
+    /// Marks a vote request that a leadership transfer caused. Voters then respond although they still hear from the leader.
     package static let campaignTransfer = Bytes("CampaignTransfer".utf8)
 }
 
@@ -92,7 +92,7 @@ package struct SnapshotMetadata: Equatable, Sendable {
     }
 }
 
-/// Raft does not look at the data. (etcd stores the membership there; the database is sent separately.)
+/// Raft does not interpret the data. (etcd stores the membership there; the database is sent separately.)
 package struct Snapshot: Equatable, Sendable {
     package var metadata: SnapshotMetadata
     package var data: Bytes

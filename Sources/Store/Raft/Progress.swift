@@ -1,13 +1,13 @@
 // What a leader knows about one member's log, and how fast it may send.
 //
-//            accepted append                       entries are forgotten
+//            accepted append                       entries are compacted
 //     probe ------------------> replicate      any ----------------------> snapshot
 //       ^   <------------------     |                                        |
 //       |    reject, unreachable                                             |
 //       +--------------------------------------------------------------------+
 //                 snapshot reported (done or failed), or acknowledged by an append response
 //
-// probe: one append at a time, until we know where the logs agree. replicate: appends are sent without waiting for answers, as far
+// probe: one append at a time, until we know where the logs agree. replicate: appends are sent without waiting for responses, as far
 // as the window allows. snapshot: nothing is sent until the snapshot has arrived or failed.
 
 import Primitives
@@ -21,7 +21,7 @@ struct Progress {
     /// The next entry to send.
     private(set) var next: LogIndex
     private(set) var state = State.probe
-    /// Whether the member was heard from since the last check of the quorum.
+    /// Whether the member has responded since the last quorum check.
     var isRecentlyActive = false
     /// The member has committed entries that this leader lacks. It is ignored for the rest of the term: once the leader's log has
     /// grown, its acknowledgements would look valid.
@@ -31,9 +31,9 @@ struct Progress {
     private(set) var needsChecksum = true
     /// An append must be sent even if it is empty, to find out where the logs agree.
     var owesProbe = false
-    /// The commit index that the member was last told.
+    /// The commit index last sent to the member.
     private(set) var sentCommit: LogIndex = 0
-    /// While probing: an append was sent, and its answer or that of a heartbeat is expected.
+    /// While probing: an append was sent, and the leader waits for its response or for a heartbeat response.
     private(set) var isWaiting = false
     private var window: InflightWindow
 
@@ -83,19 +83,19 @@ struct Progress {
         change(to: .snapshot(pending: index))
     }
 
-    // MARK: - Answers
+    // MARK: - Responses
 
     /// Called when the member has everything up to `index`. Returns true when that was not known yet.
     mutating func accepted(_ index: LogIndex) -> Bool {
-        let isNews = index > match
-        if isNews { match = index }
-        if isNews, state == .replicate, index < next { needsChecksum = false }
+        let hasAdvanced = index > match
+        if hasAdvanced { match = index }
+        if hasAdvanced, state == .replicate, index < next { needsChecksum = false }
         // Even if there is nothing to send, the entry that the member names must be compared.
-        if isNews, needsChecksum { owesProbe = true }
+        if hasAdvanced, needsChecksum { owesProbe = true }
         if index >= next { next = index + 1 }
         switch state {
         case .probe:
-            if isNews || index == match { change(to: .replicate) }
+            if hasAdvanced || index == match { change(to: .replicate) }
         case .replicate:
             window.free(through: index)
         case .snapshot(let pending):
@@ -103,10 +103,10 @@ struct Progress {
         }
         if state == .replicate { next = max(next, match + 1) }
         check()
-        return isNews
+        return hasAdvanced
     }
 
-    /// Called when the member has no matching entry at `index`. `retry`: where to look next. False when the answer is outdated.
+    /// Called when the member has no matching entry at `index`. `retry`: the index to probe next. False if the response is stale.
     mutating func rejected(_ index: LogIndex, retry: LogIndex) -> Bool {
         switch state {
         case .replicate:
@@ -125,8 +125,7 @@ struct Progress {
         return true
     }
 
-    /// Called when the member is reachable. A waiting probe may be repeated, and a full window gets one place, because answers may
-    /// have been lost.
+    /// Called on a heartbeat response. Responses may have been lost, so a pending probe may be repeated, and a full window frees one slot.
     mutating func heartbeatAnswered() {
         isRecentlyActive = true
         isWaiting = false
@@ -139,7 +138,7 @@ struct Progress {
         next = match + 1
     }
 
-    /// Waits for the next sign of life before it continues.
+    /// Returns to probing, and waits for the member's next response before sending.
     mutating func snapshotReported(succeeded: Bool) {
         guard case .snapshot(let pending) = state else { return }
         change(to: .probe)

@@ -5,12 +5,11 @@
 //   -------[####################|########|#################|###################]
 //                                             ^ stable             ^ written
 //
-//   applied <= handedOut <= committed <= lastIndex       what the state machine has, was given, may have
-//   stable <= written <= lastIndex                       what the disk has synced, was given
+//   applied <= handedOut <= committed <= lastIndex       applied; returned by `ready` to be applied; committed
+//   stable <= written <= lastIndex                       synced to disk; returned by `ready` to be written
 //
-// Entries are appended at the end, cut off at the end (after a conflict), and forgotten at the front (compaction). The disk writes
-// replacements after the entries they replace, so a sync that was already under way says nothing about the replacements. Whoever
-// cuts entries off must therefore lower the cursors too, see `truncate`.
+// Entries are appended at the end, truncated at the end (after a conflict), and compacted at the front. Replacement entries are written
+// after the entries they replace, so a sync that was already in progress does not cover them. `truncate` therefore lowers the cursors too.
 
 import Primitives
 
@@ -72,7 +71,7 @@ package struct RaftLog {
         return storage[position(of: index)]
     }
 
-    /// Nil when the entry was forgotten or does not exist yet.
+    /// Nil if the entry was compacted or does not exist yet.
     func term(at index: LogIndex) -> Term? {
         if index == snapshotIndex { return snapshotTerm }
         guard index > snapshotIndex && index <= lastIndex else { return nil }
@@ -123,9 +122,9 @@ package struct RaftLog {
         storage.append(entry)
     }
 
-    /// Removes everything from `index` on. The marks for what is on the disk move back, because it is about to be overwritten.
+    /// Removes everything from `index` on. `stable` and `written` move back, because those entries are about to be overwritten.
     mutating func truncate(from index: LogIndex) {
-        invariant(index > committed, "a conflict at \(index), committed up to \(committed): members disagree about the past")
+        invariant(index > committed, "a conflict at \(index), committed up to \(committed): the members' histories have diverged")
         let kept = position(of: index)
         for entry in storage[kept...] {
             waitingBytes -= entry.weight
@@ -140,7 +139,7 @@ package struct RaftLog {
         guard index > committed else { return }
         invariant(
             index <= lastIndex,
-            "told to commit \(index), the last entry is \(lastIndex): this member lost entries it acknowledged")
+            "cannot commit \(index), the last entry is \(lastIndex): this member lost entries it acknowledged")
         committed = index
     }
 
@@ -180,7 +179,7 @@ package struct RaftLog {
         written = index
     }
 
-    /// Forgets the entries up to `index`.
+    /// Drops the entries up to `index`.
     mutating func compact(to index: LogIndex) {
         guard index > snapshotIndex else { return }
         invariant(index <= applied && index <= stable, "compacting to \(index), applied \(applied), stable \(stable)")
@@ -199,7 +198,7 @@ package struct RaftLog {
         }
     }
 
-    /// The first entry that can stay when those from it on may take at most `bytes`.
+    /// The first index of the longest suffix of the log that takes at most `bytes`.
     func firstIndex(holding bytes: Int) -> LogIndex {
         var first = firstIndex
         var rest = heldBytes

@@ -19,7 +19,7 @@ extension RaftNode {
             && !hasDiverged && !log.containsConfChange(after: log.applied, through: log.committed)
     }
 
-    /// Starts a campaign now, as after a timeout. For tests, and for drivers that know more than the clock.
+    /// Starts a campaign now, as after an election timeout. For tests, and for drivers that know that there is no leader.
     package mutating func campaign() {
         if mayCampaign { campaign(settings.preVote ? .preVote : .election) }
     }
@@ -105,13 +105,14 @@ extension RaftNode {
         if !isReached { becomeFollower(term: term, leader: .none) }
     }
 
-    // MARK: - Succession
+    // MARK: - Fast failover
 
-    /// The driver knows that no process of this member runs: connections to it broke, and new ones are refused. If it led,
-    /// there is no lease of it to wait for. Members that know take turns, in an order all of them can tell, so that they do
-    /// not ask for each other's votes at once; one that comes to nothing has its election timeout to go on with.
+    /// Called when the driver knows that a member's process is gone: its connections broke, and new ones are refused. If it was the leader,
+    /// there is no leader lease to wait for. The followers campaign one after another, in ID order, to avoid split votes. If a campaign
+    /// fails, the normal election timeout applies.
     ///
-    /// A report that is wrong does no harm: those that hear from the leader answer no pre-vote, and its next message ends it.
+    /// A wrong report does no harm: members that still hear from the leader ignore the pre-vote, and the leader's next message cancels the
+    /// campaign.
     package mutating func reportGone(_ member: MemberID) {
         guard settings.preVote, role == .follower, member != .none, leader == member else { return }
         leader = .none

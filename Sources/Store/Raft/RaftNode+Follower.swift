@@ -57,8 +57,8 @@ extension RaftNode {
     mutating func receiveHeartbeat(_ message: Message) {
         // A leader names only entries that this member has acknowledged, so they must have been lost.
         if message.commit > log.lastIndex {
-            // Silence is durable and can stop the cluster, so an unknown sender cannot cause it. A new term still makes the next
-            // leader ask what this member has.
+            // Fencing is durable and can stop the cluster, so an unknown sender must not cause it. Moving to a new term still makes the
+            // next leader probe this member.
             let isCredible = confState.contains(message.from) || !confState.isVoter(id)
             return isCredible ? fallSilent(after: term) : becomeFollower(term: term + 1, leader: .none)
         }

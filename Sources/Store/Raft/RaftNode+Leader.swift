@@ -1,7 +1,7 @@
 // The leader's side of replication: what to send to whom, and when an entry is committed.
 //
-// Nothing is sent while proposals and answers are processed; they only mark what has to be sent. `ready` then builds one append for
-// each member from everything that came in during the turn, with the newest commit index.
+// Processing proposals and responses sends nothing; it only marks what has to be sent. `ready` then builds one append per member from all
+// the input of the loop iteration, with the newest commit index.
 
 import Primitives
 
@@ -78,8 +78,7 @@ extension RaftNode {
         return true
     }
 
-    /// Sends a snapshot, because the entries were forgotten. A member that does not answer gets none, because snapshots are
-    /// expensive.
+    /// Sends a snapshot, because the entries were compacted. An inactive member gets none, because snapshots are expensive.
     private mutating func sendSnapshot(_ slot: Int) {
         guard peers[slot].isRecentlyActive else { return }
         let term = log.term(at: log.applied)
@@ -101,7 +100,7 @@ extension RaftNode {
         }
     }
 
-    // MARK: - Answers
+    // MARK: - Responses
 
     mutating func receiveAppendResponse(_ message: Message) {
         guard role == .leader, let slot = slot(of: message.from), message.from != id else { return }

@@ -17,7 +17,7 @@ extension RaftNode {
         if role == .leader {
             leadOn()
         } else if hadVote && !confState.isVoter(id) && role != .follower {
-            becomeFollower(term: term, leader: .none)  // A campaign of one who may not vote any more is void.
+            becomeFollower(term: term, leader: .none)  // A member that is no longer a voter abandons its campaign.
         }
         proposeLeavingJoint()
         return next

@@ -18,7 +18,7 @@ package enum ProposalOutcome: Equatable, Sendable {
 }
 
 extension RaftNode {
-    /// The size of a forwarded message, which contains all proposals of a turn.
+    /// The size of a forwarded message, which contains all proposals of a loop iteration.
     private static var forwardBytesMax: Int { 256 << 10 }
 
     @discardableResult
@@ -107,13 +107,13 @@ extension RaftNode {
         if settings.uncommittedBytesMax != .max { uncommittedBytes += entry.data?.count ?? 0 }
         guard entry.kind != .normal else { return appendOwn(kind: .normal, data: entry.data) }
         let leavesJoint = entry.kind == .confChangeV2 && (entry.data ?? []).isEmpty
-        let isGateOpen = pendingConfIndex <= log.applied || settings.sabotage.contains(.changesOverlap)
-        guard isGateOpen && confState.isJoint == leavesJoint else { return appendOwn(kind: .normal, data: nil) }
+        let mayChange = pendingConfIndex <= log.applied || settings.sabotage.contains(.changesOverlap)
+        guard mayChange && confState.isJoint == leavesJoint else { return appendOwn(kind: .normal, data: nil) }
         pendingConfIndex = log.lastIndex + 1
         appendOwn(kind: entry.kind, data: entry.data)
     }
 
-    /// Forwards only the kind and the data. All proposals of a turn share a message.
+    /// Forwards only the kind and the data. All proposals of a loop iteration share a message.
     private mutating func forward(_ entry: Entry) {
         if let last = outbox.last, last.kind == .propose, last.from == id, last.to == leader,
             last.entries.reduce(entry.weight, { $0 + $1.weight }) <= Self.forwardBytesMax

@@ -3,18 +3,17 @@
 import Primitives
 
 package enum ReadOutcome: Equatable, Sendable {
-    /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a while, ask again with a
-    /// new token.
+    /// A `ReadState` with the token will follow, unless messages get lost or the leader changes. After a timeout, retry with a new token.
     case asked
-    /// There is nobody to ask.
+    /// No leader is known.
     case noLeader
     /// Too many reads are waiting.
     case busy
 }
 
 extension RaftNode {
-    /// Asks up to which index the state machine must be applied for the reads under `token`. The token must be unique across all
-    /// members and for ever, retries included: older etcd leaders use it as heartbeat context. Its reads must have begun already.
+    /// Requests the index up to which the state machine must be applied for the reads under `token`. The token must be unique across all
+    /// members and never be reused, even for a retry: older etcd leaders use it as heartbeat context. Its reads must have begun already.
     @discardableResult
     package mutating func readIndex(_ token: Bytes) -> ReadOutcome {
         switch role {

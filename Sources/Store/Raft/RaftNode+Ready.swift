@@ -1,4 +1,4 @@
-// Collects the work that one turn has produced, and processes the driver's reports of work that is done.
+// Collects the work that one loop iteration has produced, and processes the driver's reports of work that is done.
 
 import Primitives
 
@@ -66,16 +66,17 @@ extension RaftNode {
         if let own = ownVote, own.ticket == nil { ownVote = (own.term, lastTicket) }
     }
 
-    /// A leader that removes the only other voter must not forget that this is committed: the other one stops for good when it hears of
-    /// it, and after a crash the leader would wait for its vote for ever. With more voters, those that stay are a majority of the old ones.
+    /// Whether a configuration change was just committed in a cluster of two voters. That commit index must be synced: a removed voter
+    /// stops permanently, so a leader that lost the commit in a crash would wait for its vote forever. With more voters, the remaining ones
+    /// are a majority of the old configuration.
     private func commitsChangeOfTwo(after known: LogIndex) -> Bool {
         let first = max(known, log.handedOut) + 1
         guard isLeader, first <= log.committed, confState.voters.count == 2 else { return false }
         return log.entries(from: first, through: log.committed, bytesMax: .max).contains { $0.kind != .normal }
     }
 
-    /// Keeps answers back until the newest pending batch is durable. Without such a batch, everything that they depend on is
-    /// durable already.
+    /// Withholds responses until the newest pending batch is durable. Without such a batch, everything that they depend on is durable
+    /// already.
     private mutating func withholdUntilDurable() {
         guard !withheldNew.isEmpty else { return }
         if writes.isEmpty {
@@ -125,7 +126,7 @@ extension RaftNode {
         proposeLeavingJoint()
     }
 
-    /// Forgets entries, because there is a snapshot of the state machine at `index` or later.
+    /// Drops entries from memory, because there is a snapshot of the state machine at `index` or later.
     package mutating func compact(to index: LogIndex) {
         log.compact(to: index)
     }

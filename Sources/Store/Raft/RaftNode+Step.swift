@@ -69,7 +69,7 @@ extension RaftNode {
             if isInLease && message.context != Message.campaignTransfer { return false }
             if message.kind == .preVote { return true }
         case .preVoteResponse where !message.reject:
-            return true  // Names the term we would have; we are not there yet.
+            return true  // A granted pre-vote carries the future term, which this member has not entered yet.
         default:
             break
         }
@@ -81,8 +81,7 @@ extension RaftNode {
         return true
     }
 
-    /// Answers a message with an earlier term. Its sender must learn the current term, or it would wait or disturb the others for
-    /// ever.
+    /// Responds to a message with an earlier term. Its sender must learn the current term, or it would wait or disrupt the others forever.
     private mutating func answerStale(_ message: Message) {
         switch message.kind {
         case .append, .heartbeat:
@@ -95,9 +94,8 @@ extension RaftNode {
     }
 
     private mutating func receiveFromLeader(_ message: Message) {
-        // A term has only one leader (paper, figure 3), so a second one is a member that has lost its vote, or somebody who only says
-        // that he is a member. Ending the process would let him end all of them. A member that was cut off by a forced new cluster may
-        // not know about that.
+        // A term has only one leader (paper, figure 3), so a second one is a member that has lost its vote, or an impostor. Crashing here
+        // would let an impostor stop every member. A member that was cut off by a forced new cluster may not know about that.
         if role == .leader {
             if slot(of: message.from) != nil, message.from != id { reject(.secondLeader) }
             return
@@ -141,7 +139,7 @@ extension RaftNode {
         outbox.append(message)
     }
 
-    /// Sends an answer that others will count. It has to wait until everything that this member has said so far is durable.
+    /// Sends a response that counts towards a quorum. It is withheld until all of this member's state so far is durable.
     mutating func sendWhenDurable(_ message: Message) {
         if settings.sabotage.contains(.answersBeforeSync) { return send(message) }
         // An acknowledgement includes all earlier ones.
@@ -184,11 +182,11 @@ extension RaftNode {
         leader = newLeader
     }
 
-    /// The term and the vote stay the same, because a pre-candidate only asks.
+    /// The term and the vote stay the same, because a pre-vote changes no durable state.
     mutating func becomePreCandidate() {
         invariant(role != .leader, "a leader does not campaign")
         reset(term: term)
-        held = []  // Nobody was heard of for an election timeout: whoever proposed has given up by the time somebody is.
+        held = []  // After an election timeout without a leader, the proposers of these entries will have timed out.
         role = .preCandidate
     }
 
@@ -211,7 +209,7 @@ extension RaftNode {
             let isSelf = peers[slot].id == id
             peers[slot].reset(match: isSelf ? log.stable : 0, next: log.lastIndex + 1)
         }
-        // An earlier leader's change may not be applied yet. Assuming that it is not is cheaper than looking through the entries.
+        // An earlier leader's change may not be applied yet. Assuming so is cheaper than scanning the entries.
         pendingConfIndex = log.lastIndex
         appendOwn(kind: .normal, data: nil)
     }

@@ -9,7 +9,7 @@ package enum Rejection: Equatable, Sendable {
     case secondLeader
     /// A leader lacks entries that this member has committed. Only a majority that has lost data can elect such a leader.
     case contradictsCommitted
-    /// The same, as the leader sees it.
+    /// The same divergence as the leader sees it: a follower acknowledges an entry beyond the leader's log.
     case acknowledgesUnknownEntry
 }
 

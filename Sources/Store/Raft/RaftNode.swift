@@ -10,27 +10,27 @@
 //           |        RaftNode         | ----------> | write hardState, snapshot, entries   (ticket)    |
 //           +-------------------------+             | send messages                                    |
 //             ^          ^        ^                 | apply committed entries                          |
-//             |          |        |                 | answer readStates                                |
+//             |          |        |                 | serve readStates                                 |
 //       persisted     applied  applyConfChange      +--------------------------------------------------+
 //
-// 1. Call `ready()` after a turn's input, as long as `hasReady`. Many proposals and messages in one turn make one append
-//    per follower and one write.
+// 1. Call `ready()` after each loop iteration's input, as long as `hasReady`. The proposals and messages of one iteration share
+//    one append per follower and one write.
 // 2. Write `snapshot`, `entries`, `hardState`, in this order within one `ready()` and in the order of the `ready()`s: a
 //    hard state that survives a torn write must not name a commit index whose entries did not. When `ticket` is set,
-//    sync, and call `persisted(through: ticket)` when done. Several may be under way; one report covers all before it.
-//    `messages` need not wait for the sync: the node withholds answers and vote requests until the report, while a
+//    sync, and call `persisted(through: ticket)` when done. Several may be in progress; one report covers all before it.
+//    `messages` need not wait for the sync: the node withholds responses and vote requests until the report, while a
 //    leader's appends leave at once, so that its own disk works in parallel with its followers'.
 // 3. Apply `committed` in order. For an entry whose kind is not `.normal`, decode it, check it against the member list and
 //    call `applyConfChange(change, at: entry.index)`: `.nothing` if the check failed. Then `applied(to:)`. Entries are
 //    handed out when they are committed and in this member's synced log (see `Settings.appliesBeforeStable`). While the
 //    state machine is behind, set `isApplyPaused`.
 // 4. A `snapshot` in `ready` replaces the state machine: write it, install it, `persisted`, then `applied(to: its index)`.
-// 5. `messages` may hold kind `.snapshot`: its metadata says what is the least that helps. The driver sends a snapshot at
-//    that index or later, and reports its end with `reportSnapshot`. It must not compact beyond it in the meantime.
-//    Messages that cannot be delivered may be dropped; `reportUnreachable` makes the node careful with that member.
+// 5. `messages` may hold kind `.snapshot`: its metadata names the oldest useful index. The driver sends a snapshot at that
+//    index or later, and reports the result with `reportSnapshot`. It must not compact beyond it in the meantime.
+//    Messages that cannot be delivered may be dropped; `reportUnreachable` makes the node probe that member again.
 // 6. `compact(to:)` after the driver has made a snapshot of its own. Start again with `init(settings:seed:restart)`.
 //
-// A single member: propose, ready (entries, ticket), sync, persisted, ready (committed): one turn, no message.
+// A single member: propose, ready (entries, ticket), sync, persisted, ready (committed): one loop iteration, no message.
 //
 // Rules are cited as "paper" (the extended raft paper) and by the names etcd uses.
 
@@ -48,9 +48,9 @@ package struct RaftNode: ~Copyable {
         package var applied: LogIndex = 0
         /// The configuration after the entry `applied`.
         package var confState = ConfState()
-        /// A promise that others remember; see `Promise`.
+        /// The ack watermark that was recorded for this member; see `Promise`.
         package var promise: Promise?
-        /// Set when the member was silent at its last end: the term after which it may speak again.
+        /// Set if the member was fenced when it last stopped; see `RaftNode.silentAfter`.
         package var silentAfter: Term?
 
         package init() {}
@@ -62,30 +62,29 @@ package struct RaftNode: ~Copyable {
     // Durable (paper, figure 2).
     package internal(set) var term: Term
     package internal(set) var vote: MemberID
-    /// Who asks at each write reads its fields, as `raft.log.committed`: asked through a getter of this struct, the compiler would
-    /// copy all of raft first.
+    /// Hot paths read its fields directly, as in `raft.log.committed`. A getter on this struct would make the compiler copy the whole node
+    /// first.
     package internal(set) var log: RaftLog
     package internal(set) var confState: ConfState {
         didSet { (isOnlyVoter, isLearner) = (confState.isOnlyVoter(id), confState.isLearner(id)) }
     }
     // Read at each request, so it is stored instead of computed.
-    /// True for a sole voter: nobody was told of anything that it has not applied.
+    /// True for a sole voter, which acknowledges nothing that it has not applied.
     package private(set) var isOnlyVoter: Bool
     package private(set) var isLearner: Bool
 
     package internal(set) var role = Role.follower
     package internal(set) var leader = MemberID.none
 
-    // The last entry that was acknowledged to the leader of this term; see `Promise`.
-    /// The last entry acknowledged to the leader of this term.
+    /// The last entry acknowledged to the leader of this term; see `Promise`.
     var acknowledged: LogIndex = 0
     /// The batch with the newest term or vote.
     var hardStateTicket: WriteTicket = 0
     /// Until this batch is durable nothing is sent or applied; see `commitsChangeOfTwo`.
     var changeTicket: WriteTicket?
-    /// Set while this member neither votes nor campaigns. That ends when its log has an entry with a later term than this one.
+    /// Set while this member is fenced: it neither votes nor campaigns until its log has an entry with a later term than this one.
     package internal(set) var silentAfter: Term?
-    /// Set by a driver that still asks others what this member has promised.
+    /// Prevents campaigning. The driver sets it while it is still fetching this member's ack watermark from its peers.
     package var waitsToStand = false
 
     // Clocks in ticks.
@@ -96,7 +95,7 @@ package struct RaftNode: ~Copyable {
     var successionIn: Int?
     var random: SeededRandom
 
-    // Candidates: who answered what.
+    // Candidates: the votes received.
     var votes: [(id: MemberID, granted: Bool)] = []
     /// A candidate's vote for itself, which counts only when it is durable. Its ticket is nil until it is written.
     var ownVote: (term: Term, ticket: WriteTicket?)?
@@ -132,8 +131,8 @@ package struct RaftNode: ~Copyable {
     /// How many messages were ignored because they break the protocol, and why the last one was.
     package internal(set) var rejections = 0
     package internal(set) var lastRejection = Rejection.malformed
-    /// Set when a leader's log contradicts committed entries. This member does not follow it, and does not campaign:
-    /// the others would take its history for theirs.
+    /// Set when a leader's log contradicts committed entries. This member then neither follows that leader nor campaigns, because the
+    /// others would adopt its history.
     var hasDiverged = false
 
     /// While this is set, no committed entries are returned.
@@ -149,7 +148,7 @@ package struct RaftNode: ~Copyable {
         log = RaftLog(
             snapshotIndex: restart.snapshotIndex, snapshotTerm: restart.snapshotTerm, entries: restart.entries,
             committed: restart.hardState.commit, applied: max(restart.applied, restart.snapshotIndex))
-        // After an incomplete write, the log may have entries of a term whose hard state was lost. No answer from that term was
+        // After an incomplete write, the log may have entries of a term whose hard state was lost. No response from that term was
         // sent, so the member may still vote in it.
         let isTorn = restart.hardState.term < log.lastTerm
         term = isTorn ? log.lastTerm : restart.hardState.term
@@ -167,7 +166,7 @@ package struct RaftNode: ~Copyable {
         if let promise = restart.promise, remind(promise), promise.term == term { acknowledged = max(acknowledged, promise.index) }
     }
 
-    // MARK: - What a driver may want to know
+    // MARK: - Status for the driver
 
     package var commitIndex: LogIndex { log.committed }
     package var appliedIndex: LogIndex { log.applied }
@@ -180,12 +179,12 @@ package struct RaftNode: ~Copyable {
     package var waitingBytes: Int { log.waitingBytes }
     /// The size of all entries in memory.
     package var heldBytes: Int { log.heldBytes }
-    /// The first entry that can stay in memory when those from it on may take at most `bytes`.
+    /// The first index of the longest suffix of the log that takes at most `bytes`.
     package func firstIndex(holding bytes: Int) -> LogIndex { log.firstIndex(holding: bytes) }
     package var hardState: HardState { HardState(term: term, vote: vote, commit: log.committed) }
     package var softState: SoftState { SoftState(role: role, leader: leader) }
     package var isLeader: Bool { role == .leader }
-    /// Nil when the entry was forgotten or does not exist yet.
+    /// Nil if the entry was compacted or does not exist yet.
     package func term(at index: LogIndex) -> Term? { log.term(at: index) }
     package func entry(at index: LogIndex) -> Entry? {
         index >= log.firstIndex && index <= log.lastIndex ? log[index] : nil

@@ -39,9 +39,9 @@ package struct Sabotage: OptionSet, Sendable {
     package static let votesTwice = Sabotage(rawValue: 1 << 1)
     /// A voter ignores whether the candidate's log is up to date.
     package static let votesForStaleLogs = Sabotage(rawValue: 1 << 2)
-    /// A leader answers reads without asking whether it still leads.
+    /// A leader serves reads without confirming that it still leads.
     package static let readsUnconfirmed = Sabotage(rawValue: 1 << 3)
-    /// A leader answers reads before an entry of its own term is committed.
+    /// A leader serves reads before an entry of its own term is committed.
     package static let readsBeforeFirstCommit = Sabotage(rawValue: 1 << 4)
     /// Acknowledgements and votes leave before they are durable.
     package static let answersBeforeSync = Sabotage(rawValue: 1 << 5)
@@ -49,13 +49,13 @@ package struct Sabotage: OptionSet, Sendable {
     package static let countsUnsynced = Sabotage(rawValue: 1 << 6)
     /// Learners count for the quorum.
     package static let learnersCount = Sabotage(rawValue: 1 << 7)
-    /// Several configuration changes may be under way.
+    /// Several configuration changes may be in progress.
     package static let changesOverlap = Sabotage(rawValue: 1 << 8)
     /// A follower accepts an append without comparing the entry before it.
     package static let appendsUnmatched = Sabotage(rawValue: 1 << 9)
     /// Heartbeats contain the leader's commit index, even if the member lacks the entries.
     package static let heartbeatsOvercommit = Sabotage(rawValue: 1 << 10)
-    /// A member whose disk was restored from an old copy continues as if it remembered everything.
+    /// A member whose disk was restored from an old copy ignores its ack watermark.
     package static let trustsOldCopies = Sabotage(rawValue: 1 << 11)
     /// A leader uses the token of a read as heartbeat context, as etcd does up to 3.6. That is safe only while no token is repeated.
     package static let confirmsReadsByToken = Sabotage(rawValue: 1 << 12)

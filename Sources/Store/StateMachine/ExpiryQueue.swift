@@ -30,7 +30,7 @@ extension Nanoseconds {
     }
 }
 
-/// The time of a turn, as read by the shell.
+/// The time of a loop iteration, as read by the driver.
 package struct ApplyClock: Equatable, Sendable {
     package var now: Nanoseconds
     /// Seconds since 1970, for use outside the process.

@@ -2,8 +2,8 @@
 //
 //   DATA/member/wal/*.wal      the log            DATA/member/store/       the store (LMDB)
 //   DATA/member/snap/*.snap    raft snapshots     DATA/member/covey.json   the format
-//   DATA/member/neighbours     what others promised, and DATA/member/silent after a loss
-//   DATA/member/damaged        what is wrong with the store, and DATA/member/unproven during the first minute of each start
+//   DATA/member/neighbours     the ack watermarks of peers; DATA/member/silent exists while the member is fenced
+//   DATA/member/damaged        the damage found in the store; DATA/member/unproven exists during the first minute of each start
 //
 // Only one process at a time can use a directory; it holds a lock on DATA/member/lock. A directory written by etcd (it has snap/db
 // and no covey.json) is refused, unless --import-etcd-data converts it.
@@ -32,15 +32,15 @@ package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvert
             "\(path) was written by etcd, and nothing was changed. To continue as the same member, start with --import-etcd-data: "
                 + "etcd's data is kept next to it. To leave it unchanged: covey util import \(path) --data-dir NEW"
         case .newerFormat(let path, let found, let known, let program):
-            "\(path) says format \(found), and this program knows formats up to \(known). Start it with covey "
+            "\(path) has format \(found), and this release supports formats up to \(known). Start it with covey "
                 + (program.isEmpty ? "of a newer release" : "\(program) or newer")
                 + ". An upgrade can be undone until covey finalize, which raises the format; after that an older release can only start "
                 + "from a backup, or as a new member"
         case .notRaised(let path, let from, let to, let newest):
-            "\(path) says format \(from), which is not raised to \(to): a format is never lowered, and the newest this program "
+            "\(path) has format \(from), which cannot be changed to \(to): a format is never lowered, and the newest this release "
                 + "writes is \(newest)"
         case .unreadableFormat(let path):
-            "\(path) does not say the format of the directory. Restore it from a backup, or replace the member."
+            "\(path) does not contain a valid data directory format. Restore it from a backup, or replace the member."
         }
     }
 }
@@ -52,9 +52,9 @@ package struct DataDirectory: Sendable {
     package static let newestFormat = 2
 
     package let root: String
-    /// The newest format that this program knows. Tests use higher ones.
+    /// The newest format that this release supports. Tests use higher ones.
     package let newest: Int
-    /// The folder of the log, which may be on another disk.
+    /// The directory of the log, which may be on another disk.
     package let wal: String
 
     package init(_ root: String, wal: String? = nil, newest: Int = DataDirectory.newestFormat) {
@@ -70,20 +70,20 @@ package struct DataDirectory: Sendable {
     /// A complete store that arrived with a snapshot and has not replaced the current one yet.
     package var receivedStore: String { store + ".received" }
     package var formatFile: String { member + "/covey.json" }
-    /// The promises of the other members, as they have told them.
+    /// The ack watermarks that the other members have reported.
     package var neighboursFile: String { member + "/neighbours" }
-    /// Exists while this member neither votes nor campaigns, because it has lost something that it had promised.
+    /// Exists while this member is fenced (it neither votes nor campaigns), because it has lost state that it had acknowledged.
     package var silenceFile: String { member + "/silent" }
     package var lockFile: String { member + "/lock" }
-    /// Describes damage in the store that was found and is not mended yet.
+    /// Describes damage in the store that was found and is not repaired yet.
     package var damageFile: String { member + "/damaged" }
-    /// Exists while a process has not shown yet that it can run on this store. Damage may have ended the one before.
+    /// Exists until a process has run on this store for a while. If it is there at startup, damage may have crashed the previous process.
     package var trialFile: String { member + "/unproven" }
 
     /// True when a member has used this directory before.
     package var isUsed: Bool { Disk.exists(wal) || Disk.exists(store) || Disk.exists(snap.path + "/db") }
 
-    /// Creates missing folders with access for this user only, takes the lock, and checks the format. Keep the returned lock.
+    /// Creates missing directories with access for this user only, takes the lock, and checks the format. Keep the returned lock.
     package func prepare() throws(DataDirectoryError) -> DirectoryLock {
         try onDisk { () throws(DiskError) in
             try makeParents(of: root)
@@ -116,8 +116,8 @@ package struct DataDirectory: Sendable {
         }
     }
 
-    /// After an unclean end, removes the kernel's copies of the files from memory, so that they are read from the disk itself
-    /// (adr/0010). Returns the files whose copies stay in memory; none in a file system in memory.
+    /// Evicts the files from the page cache after an unclean shutdown, so that they are read from the disk itself (adr/0010). Returns the
+    /// files that could not be evicted; none on an in-memory file system.
     package func forgetCopies() throws(DiskError) -> [String] {
         var kept: [String] = []
         for folder in [wal, snap.path, store, receivedStore] where Disk.isDirectory(folder) {
@@ -196,15 +196,14 @@ package struct DataDirectory: Sendable {
 /// last holder shut down cleanly. Whoever takes the lock removes that note.
 package final class DirectoryLock: Sendable {
     private let descriptor: Int32
-    /// True when the last process synced everything and the machine was not restarted since. Then the kernel's copies in memory
-    /// match the disk.
+    /// True if the last process synced everything and the machine was not rebooted since. The page cache then matches the disk.
     package let wasLeftInOrder: Bool
     private let isRead = Atomic<Bool>(false)
 
-    /// Whether the kernel may have copies in memory that the disk does not have.
+    /// Whether the page cache may hold data that the disk does not have.
     package var doubtsCopies: Bool { !wasLeftInOrder && !isRead.load(ordering: .relaxed) }
 
-    /// Called when this process has dropped all copies. What the kernel has in memory since then came from the disk.
+    /// Called when this process has evicted all files from the page cache. Whatever is cached afterwards came from the disk.
     package func noteForgottenCopies() { isRead.store(true, ordering: .relaxed) }
 
     package init(_ path: String) throws(DataDirectoryError) {
@@ -228,14 +227,14 @@ package final class DirectoryLock: Sendable {
 
     deinit { close(descriptor) }
 
-    /// Called at the end by a process that has synced everything. If this note gets lost, the next process reads from the disk,
-    /// which does no harm.
+    /// Records a clean shutdown; call it after syncing everything. If the record is lost, the next process rereads the disk, which does no
+    /// harm.
     package func leaveInOrder() {
         let note = DirectoryLock.note(descriptor)
         _ = unsafe pwrite(descriptor, note, note.count, 0)
     }
 
-    /// Identifies this boot of the machine and this very file, because a copy of the folder proves nothing.
+    /// Identifies this boot of the machine and this very file, because a copy of the directory proves nothing.
     private static func note(_ descriptor: Int32) -> [UInt8] {
         var status = stat()
         guard unsafe fstat(descriptor, &status) == 0 else { return [] }

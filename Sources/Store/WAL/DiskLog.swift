@@ -8,7 +8,7 @@
 //   log.syncInBackground(ticket: 7)                          the same on the log's thread
 //
 // One thread owns the log. Syncing inline is cheaper when nothing else waits, because no other thread has to wake up. Syncing in
-// the background keeps a slow disk from blocking the owner. The two may be mixed: an inline sync first waits for what is under way.
+// the background keeps a slow disk from blocking the owner. The two may be mixed: an inline sync first waits for what is in progress.
 //
 // Cost of an entry of 300 bytes: one checksum, one copy into the buffer; no allocation once the buffer has grown.
 
@@ -56,7 +56,7 @@ package final class DiskLog {
 
     private var buffer: Bytes = []
     private var bufferOpens: SegmentName?
-    /// Whether the buffer contains something that must be durable before anybody is told about it.
+    /// Whether the buffer contains something that must be durable before it is acknowledged.
     package private(set) var needsSync = false
 
     private let shared: Shared
@@ -105,7 +105,7 @@ package final class DiskLog {
         }
     }
 
-    /// A file with room for the first segment.
+    /// Creates the file of the first segment and allocates its space.
     private static func prepare(_ path: String, _ options: LogOptions) throws(DiskError) {
         var file = try DiskFile(opening: path, O_RDWR | O_CREAT | O_EXCL)
         let bytes = DiskBlocks.roundedUp(options.segmentBytes)
@@ -146,7 +146,7 @@ package final class DiskLog {
             try next.removeLeftovers()
             let file = try DiskFile(opening: path, O_RDWR)
             if try file.size() < options.segmentBytes { try file.allocate(options.segmentBytes) }
-            // A killed process may not have synced what was just read. It must not get lost any more.
+            // A killed process may not have synced what was just replayed, so make it durable now.
             try file.syncData()
             next.open()
             return try LogWriter(

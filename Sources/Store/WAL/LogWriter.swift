@@ -1,8 +1,8 @@
 // Writes the log to the disk. DiskLog holds it in a mutex, so that only one thread at a time uses it: the owner when it syncs
 // inline, otherwise the log's thread.
 //
-// After the first failure nothing is ever written again. The kernel may drop a page that it could not write, and a later fdatasync
-// may then succeed without it. Only a restart, which reads what the disk really has, can go on.
+// After the first failure nothing is ever written again. The kernel may drop a page that it could not write, and a later fdatasync may then
+// succeed without it. Only a restart, which reads what is really on the disk, can recover.
 
 import Formats
 import Glibc
@@ -26,7 +26,7 @@ struct LogWriter: ~Copyable {
     private let directory: String
     private let options: LogOptions
     private let next: NextSegment
-    /// The folder with the segments' names. It stays open, because syncing it must not depend on a free descriptor.
+    /// The directory with the segments' names. It stays open, because syncing it must not depend on a free descriptor.
     private let folder: DiskFile
     private var file: SegmentFile
     private(set) var failure: LogError?
@@ -68,7 +68,7 @@ struct LogWriter: ~Copyable {
                     try writer.cut(to: name, chunk.bytes)
                     unsynced = false
                 } else {
-                    // The mark means that everything before it was synced. That is only true for the first of these chunks.
+                    // The checksum record asserts that everything before it was synced. That is only true for the first of these chunks.
                     try writer.append(chunk.bytes, from: unsynced ? LogWriter.markBytes : 0)
                     unsynced = true
                 }

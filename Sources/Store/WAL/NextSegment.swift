@@ -1,20 +1,20 @@
-// Prepares the next log segment in advance, so that switching to it needs nothing that could be refused. The resources that are
-// hardest to get when they have run out are taken first:
+// Prepares the next WAL segment in advance, so that switching to it cannot fail for lack of resources. The resources that are hardest to
+// get under pressure are acquired first:
 //
-//     always              a descriptor: an empty file is open, whatever others have used up meanwhile
-//     from half full on   space, so that a full disk shows before a write needs it; until it is had it is asked for again and again
-//     then                zeros that are on the disk, written bit by bit while the log thread has nothing else to do: appending to
-//                         them changes no metadata, which makes a small sync about a quarter cheaper
+//     always              a file descriptor: an empty file stays open, even if the process runs out of descriptors
+//     from half full on   disk space, so that a full disk is noticed before a write needs it; retried until it succeeds
+//     then                zeros, written in chunks while the log thread is idle: overwriting them changes no metadata, which
+//                         makes a small sync about a quarter cheaper
 //
-// What is missing when the segment is needed is requested then. The segment gets its name in the log only when its head is on the
-// disk. A file left by an earlier process is removed, because nobody knows what it contains.
+// Whatever is missing when the segment is needed is acquired then. The segment gets its final name only when its header is durable. A file
+// left by an earlier process is removed, because its content is unknown.
 
 import Glibc
 import Linux
 import Primitives
 
 final class NextSegment: Sendable {
-    /// How much is written at once. Between two pieces the log's thread looks for other work.
+    /// The number of zeros written at once. Between two chunks the log's thread checks for other work.
     static let pieceBytes = 1 << 20
 
     private struct State: ~Copyable {
@@ -61,7 +61,7 @@ final class NextSegment: Sendable {
         state.withLock { state in try? open(&state) }
     }
 
-    /// The same for the segment's space; from now on zeros are needed.
+    /// Reserves the segment's space and enables zero-filling. A failure is retried later, as in `open`.
     func reserve() {
         state.withLock { state in
             guard !state.hasSpace else { return }
@@ -73,7 +73,7 @@ final class NextSegment: Sendable {
         }
     }
 
-    /// Fills another piece with zeros. False when there is nothing left to do.
+    /// Fills another chunk with zeros. False when there is nothing left to do.
     func fillPiece() -> Bool {
         state.withLock { state in
             guard state.wantsZeros else { return false }
@@ -103,7 +103,7 @@ final class NextSegment: Sendable {
     private func fill(_ state: inout State) throws(DiskError) {
         let count = min(NextSegment.pieceBytes, segmentBytes - state.filledBytes)
         try state.file?.fillWithZeros(state.filledBytes..<(state.filledBytes + count))
-        // Synced piece by piece, so that no large write delays the log's own syncs.
+        // Synced chunk by chunk, so that no large write delays the log's own syncs.
         try state.file?.syncData()
         state.filledBytes += count
         state.wantsZeros = state.filledBytes < segmentBytes

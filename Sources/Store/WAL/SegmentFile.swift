@@ -11,7 +11,7 @@ import Linux
 import Primitives
 
 struct SegmentFile: ~Copyable {
-    /// Longer writes are split into pieces.
+    /// Longer writes are split into chunks.
     private static let bufferBytes = 256 << 10
 
     private var file: DiskFile

@@ -1,4 +1,4 @@
-// Images that are read while they arrive.
+// Reading bbolt images as a stream.
 
 import Formats
 import Primitives
@@ -17,7 +17,7 @@ import Testing
         return (BoltTests.written(contents), plan.finish().trees)
     }
 
-    /// What a reader finds when the bytes come in pieces of random sizes; buckets without pairs are not seen.
+    /// Reads the image in chunks of random size and returns its buckets. Empty buckets are omitted.
     private static func read(
         _ image: Bytes, _ trees: [BoltTree], pieces: ClosedRange<Int>, _ random: inout SeededRandom
     ) throws -> (found: [String: BoltTests.Pairs], buckets: [String]) {
@@ -47,7 +47,7 @@ import Testing
     }
 
     @Test(arguments: [0, 1, 2, 40, 121, 240, 3000] + BoltTests.manyPairs)
-    func `images of every shape, in pieces of any size`(count: Int) throws {
+    func `images of every shape are read in chunks of any size`(count: Int) throws {
         var random = SeededRandom(seed: UInt64(count))
         for sizes in [1...1, 0...300, 4000...4100, 0...12_000, 60_000...70_000] where count * sizes.upperBound < BoltTests.bytesMax {
             let contents = BoltStreamTests.contents(count, sizes, &random)
@@ -62,7 +62,7 @@ import Testing
         }
     }
 
-    @Test func `what is missing, double or in the wrong place is found`() throws {
+    @Test func `missing, duplicate and misplaced pages are detected`() throws {
         var random = SeededRandom(seed: 3)
         let (image, trees) = BoltStreamTests.written(BoltStreamTests.contents(400, 100...6000, &random))
         func refused(_ image: Bytes, _ trees: [BoltTree], _ what: String) {
@@ -91,13 +91,13 @@ import Testing
         refused(Bytes(image[..<first]) + Bytes(image[(first + 4096)...]), trees, "a page left out")
     }
 
-    @Test func `damage anywhere is found or does not matter, and never ends the process`() throws {
+    @Test func `damage anywhere is detected or harmless, and never crashes`() throws {
         var random = SeededRandom(seed: 17)
         let (image, trees) = BoltStreamTests.written(BoltStreamTests.contents(300, 0...900, &random))
         var found = 0
         for _ in 0..<Effort.count(3000, quickly: 300) {
             var bytes = image
-            // Heads of pages and elements more often than values.
+            // Damage page and element headers more often than values.
             let page = Int.random(in: 0..<(bytes.count / 4096), using: &random) * 4096
             let at = page + Int.random(in: 0..<(Bool.random(using: &random) ? 48 : 4096), using: &random)
             bytes[at] = UInt8.random(in: 0...255, using: &random)
@@ -106,7 +106,7 @@ import Testing
         #expect(found > Effort.count(300, quickly: 30))
     }
 
-    @Test func `what says where buckets are is read strictly`() {
+    @Test func `the list of bucket page ranges is parsed strictly`() {
         let trees = [BoltTree(bucket: "key", pages: 2..<900, pairs: 87_381), BoltTree(bucket: "meta", pages: 900..<901, pairs: 3)]
         #expect(BoltTree.text(trees) == "key=2-900:87381,meta=900-901:3")
         #expect(BoltTree.parse("key=2-900:87381,meta=900-901:3") == trees)

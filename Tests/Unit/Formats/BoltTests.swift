@@ -64,7 +64,7 @@ import Testing
         #expect(status == ["\(found.hash)", "\(found.revision)", "\(found.totalKeys)", "\(found.totalBytes)"])
     }
 
-    @Test func `a file written by hand and a live database file read as well`() throws {
+    @Test func `a hand-written file and a live database file can be read`() throws {
         let status = try SnapshotStatus(try BoltImage(try BoltTests.image("handwritten-minimal.snapshot")))
         #expect(status.hash == 2_764_567_274)
         for version in Recorded.versions {
@@ -75,7 +75,7 @@ import Testing
         }
     }
 
-    @Test(arguments: Recorded.versions) func `what was read is written with the same status`(version: String) throws {
+    @Test(arguments: Recorded.versions) func `a rewritten image has the same snapshot status`(version: String) throws {
         let original = try BoltImage(try BoltTests.image("store-\(version).snapshot"))
         let contents = try BoltTests.contents(original)
         let copy = try BoltImage(BoltTests.written(contents))
@@ -122,7 +122,7 @@ import Testing
         }
     }
 
-    @Test func `damage anywhere is found or does not matter`() throws {
+    @Test func `damage anywhere is detected or harmless`() throws {
         let pairs: Pairs = (0..<400).map { i in
             ([UInt8(i >> 8), UInt8(i & 255)] + Bytes("key".utf8), Bytes(repeating: UInt8(i & 255), count: 60))
         }
@@ -146,7 +146,7 @@ import Testing
         }
     }
 
-    @Test func `a tree that leads back to itself ends`() throws {
+    @Test func `reading a tree with a cycle terminates`() throws {
         let pairs: Pairs = (0..<3000).map { i in ([UInt8(i >> 8), UInt8(i & 255)], Bytes(repeating: 1, count: 60)) }
         var bytes = BoltTests.written([("key", pairs)])
         var branches = 0

@@ -4,7 +4,7 @@ import TestSupport
 import Testing
 
 @Suite struct WALTests {
-    @Test(arguments: Recorded.readable) func `the recorded log reads to the recorded records`(version: String) throws {
+    @Test(arguments: Recorded.readable) func `the recorded log decodes to the recorded records`(version: String) throws {
         var reader = WALSegmentReader(try Recorded.file("\(version).wal"), file: "w", isLast: true, continuing: nil)
         for row in try Recorded.table("\(version).wal.records") {
             let record = try #require(try reader.next())
@@ -17,7 +17,7 @@ import Testing
         #expect(reader.end == .clean)
     }
 
-    @Test(arguments: Recorded.versions) func `the recorded log is written again byte for byte`(version: String) throws {
+    @Test(arguments: Recorded.versions) func `the recorded log is re-encoded byte for byte`(version: String) throws {
         let recorded = try Recorded.file("\(version).wal")
         var reader = WALSegmentReader(recorded, file: "w", isLast: true, continuing: nil)
         var encoder = WALEncoder()
@@ -63,7 +63,7 @@ import Testing
         #expect(throws: LogDamage.self) { try unknown.finish() }
     }
 
-    @Test(arguments: Recorded.readable) func `snap files read and are written again byte for byte`(version: String)
+    @Test(arguments: Recorded.readable) func `snap files are decoded and re-encoded byte for byte`(version: String)
         throws
     {
         let names = version == "3.5.1" ? ["000000000000000b", "0000000000000016"] : ["000000000000000b"]
@@ -76,7 +76,7 @@ import Testing
         }
     }
 
-    @Test func `a snap file with any byte changed or cut is refused`() throws {
+    @Test func `a snap file with any byte changed or truncated is refused`() throws {
         let bytes = try Recorded.file("3.5.1.0000000000000002-000000000000000b.snap")
         let good = try SnapFile(decoding: bytes, file: "s")
         for i in Effort.some(bytes.indices, quicklyEvery: 19) {
@@ -101,9 +101,9 @@ import Testing
         "0.tmp", "0000000000000001-00000000000000ff.wal.broken", "1-2.wal", "x.snap",
         "+000000000000001-00000000000000ff.wal",
     ])
-    func `names of other files are no segments`(text: String) { #expect(SegmentName(text) == nil) }
+    func `other file names are not segment names`(text: String) { #expect(SegmentName(text) == nil) }
 
-    // MARK: Tears and damage
+    // MARK: Torn writes and damage
 
     /// Three flushes as our log writes them: each opens with a checksum record.
     struct Sample {
@@ -147,7 +147,7 @@ import Testing
         var end: Int { starts[starts.count - 1] }
     }
 
-    /// Seen whole, and through windows smaller than a record and than a sector: what comes of it must be the same.
+    /// Replays the segment whole, and through windows smaller than a record and than a sector. All results must be equal.
     static func replay(_ bytes: Bytes, isLast: Bool = true) throws -> WALReplay {
         func read(_ windowBytes: Int) -> Result<WALReplay, any Error> {
             Result {
@@ -171,7 +171,7 @@ import Testing
         return try whole.get()
     }
 
-    /// What is left behind a snapshot, of a log with these entries (index, term) and then the snapshot's mark.
+    /// The entries that remain after a snapshot, in a log with these entries (index, term) followed by the snapshot record.
     private func entries(_ written: [(LogIndex, Term)], behind snapshot: LogSnapshot) throws -> [LogIndex] {
         var encoder = WALEncoder()
         var bytes: Bytes = []
@@ -186,14 +186,14 @@ import Testing
         return replay.entries.map(\.index)
     }
 
-    @Test func `a snapshot of our own keeps what follows it; one from elsewhere voids what does not lead to it`() throws {
+    @Test func `a local snapshot keeps later entries, and a received one drops conflicting entries`() throws {
         let own: [(LogIndex, Term)] = [(1, 1), (2, 1), (3, 1), (4, 1)]
         #expect(try entries(own, behind: LogSnapshot(index: 3, term: 1)) == [4])
         #expect(try entries(own, behind: LogSnapshot(index: 3, term: 2)) == [])
         #expect(try entries([], behind: LogSnapshot(index: 9, term: 2)) == [])
     }
 
-    @Test func `entries written again void all behind them, before the snapshot too`() throws {
+    @Test func `an overwritten entry drops all later ones, also before the snapshot`() throws {
         let written: [(LogIndex, Term)] = [(1, 1), (2, 1), (3, 1), (4, 1), (2, 2), (3, 2)]
         #expect(try entries(written, behind: LogSnapshot(index: 3, term: 2)) == [])
         #expect(try entries(written + [(4, 2)], behind: LogSnapshot(index: 3, term: 2)) == [4])
@@ -201,19 +201,19 @@ import Testing
     }
 
     @Test(arguments: [nil, LogStamp(7)])
-    func `a file cut at any byte keeps every whole record and nothing else`(stamp: LogStamp?) throws {
+    func `a file truncated at any byte keeps exactly its complete records`(stamp: LogStamp?) throws {
         let sample = Sample(entryBytes: stamp == nil ? 700 : 50, stamp: stamp)
         for length in Effort.some(sample.starts[1] + 1..<sample.end + 1, quicklyEvery: 19) {
             let replay = try WALTests.replay(Array(sample.bytes[..<length]))
             let whole = sample.starts.last { $0 <= length }!
             #expect(replay.validEnd == whole, "cut at \(length)")
-            // Fewer than eight zero bytes left of a length word look like the end; that is as good.
+            // A remnant of a length word that is all zeros looks like a clean end, which is equivalent.
             if length != whole { #expect(replay.end == .torn || sample.bytes[whole..<length].allSatisfy { $0 == 0 }) }
         }
     }
 
     @Test(arguments: [nil, LogStamp(7)])
-    func `a last flush of which only some sectors arrived is cut where the first is missing`(stamp: LogStamp?) throws {
+    func `a partly written last flush is truncated at its first missing sector`(stamp: LogStamp?) throws {
         let sample = Sample(stamp: stamp)
         let start = sample.flushes[2]
         let sectors = Array((start + 511) / 512 * 512 / 512..<(sample.end + 511) / 512)
@@ -231,7 +231,7 @@ import Testing
     }
 
     @Test(arguments: [nil, LogStamp(7)])
-    func `a hole in what was synced before a later flush is damage, not a tear`(stamp: LogStamp?) throws {
+    func `a hole in data synced before a later flush is damage, not a torn write`(stamp: LogStamp?) throws {
         let sample = Sample(stamp: stamp)
         for flush in 0..<2 {
             let first = (sample.flushes[flush] + 511) / 512
@@ -248,7 +248,7 @@ import Testing
         }
     }
 
-    /// Records as a client can write them into a value, whatever its place in the log is: eight times, each a byte further on.
+    /// Forged records that a client could put into a value. They are repeated at eight offsets, so that one copy is aligned in the log.
     private static func forged() -> Bytes {
         var value: Bytes = []
         for shift in 0..<8 {
@@ -262,7 +262,7 @@ import Testing
         return Bytes(repeating: 1, count: 1500) + value
     }
 
-    @Test func `records in a client's value are not taken for the log's own when its write was torn`() throws {
+    @Test func `forged records in a torn value are not mistaken for the log's own`() throws {
         let forged = Self.forged()
         let sample = Sample(stamp: LogStamp(7)) { $0 == 2 ? forged : nil }
         let start = sample.flushes[2]
@@ -273,14 +273,14 @@ import Testing
             let replay = try WALTests.replay(bytes)
             #expect(replay.end == .torn && replay.validEnd >= start && replay.validEnd <= sector * 512, "sector \(sector)")
         }
-        // Without the stamp there is no telling, and the log is refused rather than cut.
+        // Without the stamp they cannot be distinguished, so the log is refused rather than truncated.
         var bytes = Sample { $0 == 2 ? forged : nil }.bytes
         for i in (start / 512 * 512 + 512)..<(start / 512 * 512 + 1024) { bytes[i] = 0 }
         #expect(throws: LogDamage.self) { try WALTests.replay(bytes) }
     }
 
     @Test(arguments: [nil, LogStamp(7)])
-    func `a flipped bit is never read as data and never cuts what was synced`(stamp: LogStamp?) throws {
+    func `a flipped bit is never read as data and never truncates synced data`(stamp: LogStamp?) throws {
         let sample = Sample(entryBytes: 90, stamp: stamp)
         let whole = try WALTests.replay(sample.bytes)
         for i in Effort.some(0..<sample.end, quicklyEvery: 19) {
@@ -329,7 +329,7 @@ import Testing
         }
     }
 
-    @Test func `a gap between entries and another's identity are damage`() throws {
+    @Test func `a gap between entries and another member's identity are damage`() throws {
         var bytes: Bytes = []
         var encoder = WALEncoder()
         WALEncoder.appendChecksum(0, to: &bytes)
@@ -348,7 +348,7 @@ import Testing
         }
     }
 
-    @Test func `random bytes are refused and never read outside`() {
+    @Test func `random bytes are refused without an out-of-bounds read`() {
         var random = SeededRandom(seed: 7)
         for _ in 0..<3000 {
             var bytes = Bytes(

@@ -29,7 +29,7 @@ import Testing
         while !store.compactionStep(budget: 1) {}
     }
 
-    @Test func `a member that has not compacted yet answers what the others remember`() throws {
+    @Test func `a member that has not compacted yet computes the hash that the others recorded`() throws {
         let (first, late) = (try made(), try made())
         for store in [first, late] {
             for i in 0..<20 { put(store, "k\(i % 7)", "value \(i)") }
@@ -46,7 +46,7 @@ import Testing
         #expect(first.compactionHash(19) == remembered, "after later compactions too")
     }
 
-    @Test func `the last ten are remembered`() throws {
+    @Test func `the last ten hashes are kept`() throws {
         let store = try made()
         for i in 0..<30 { put(store, "k", "\(i)") }
         for revision in Int64(5)...17 { try compact(store, revision) }
@@ -68,7 +68,7 @@ import Testing
         #expect(store.rememberedHashes.map(\.revision) == [25])
     }
 
-    @Test func `a store that was opened again remembers nothing and takes hashes again`() throws {
+    @Test func `a reopened store has no hashes and records new ones`() throws {
         let disk = InMemoryStore()
         var store = try KeyValueStore(disk)
         store.remembersCompactionHashes = true
@@ -84,7 +84,7 @@ import Testing
         #expect(store.compactionHash(8)?.compactRevision == 5)
     }
 
-    @Test func `where nothing is alive no hash is taken`() throws {
+    @Test func `no hash is recorded when no key exists`() throws {
         let store = try made()
         put(store, "a", "1")
         delete(store, "a")
@@ -95,7 +95,7 @@ import Testing
         #expect(store.compactionHash(4) != nil)
     }
 
-    @Test func `it is not taken unless asked for`() throws {
+    @Test func `no hash is recorded unless enabled`() throws {
         let store = try KeyValueStore(InMemoryStore())
         put(store, "a", "1")
         try compact(store, 2)

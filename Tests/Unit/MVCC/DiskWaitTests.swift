@@ -1,5 +1,5 @@
-// When every record has to come from the disk, each step of a long read ends after a few of them. That the answers stay the same is checked
-// by the models, for some of whose seeds the disk is waited for as well.
+// When every record has to come from the disk, each step of a long read ends after a few records. The model tests check that the responses
+// stay the same: some of their seeds simulate disk waits too.
 
 import Primitives
 import Protobuf
@@ -37,7 +37,7 @@ import Testing
     }
 
     @Test(arguments: [RangeOptions.Order.none, .descend], [false, true])
-    func `a range leaves all but its first pairs to others`(order: RangeOptions.Order, keysOnly: Bool) throws {
+    func `a range defers all but its first pairs`(order: RangeOptions.Order, keysOnly: Bool) throws {
         var (options, bytes) = (RangeOptions(), Bytes())
         (options.order, options.keysOnly) = (order, keysOnly)
         let result = try store.range(first.rawSpan, end.rawSpan, options, weightMax: 1 << 20, into: &bytes)
@@ -48,7 +48,7 @@ import Testing
     enum Need: CaseIterable { case lengthsOfKeys, values, formerNumbers }
 
     @Test(arguments: Need.allCases)
-    func `what the index does not know is measured in small steps`(need: Need) throws {
+    func `sizes that the index lacks are measured in small steps`(need: Need) throws {
         var (options, bytes) = (RangeOptions(), Bytes())
         switch need {
         case .lengthsOfKeys: options.keysOnly = true
@@ -60,7 +60,7 @@ import Testing
         #expect(try steps { try rest.measure(store) } >= Self.keys / 3)
     }
 
-    @Test func `a transaction of many single reads is cut`() throws {
+    @Test func `the response of a transaction with many single reads is split`() throws {
         let reads = (0..<100).map { RequestOp(request: .requestRange(RangeRequest(key: Self.key($0)))) }
         var (request, bytes) = (TxnRequest(success: reads).encoded(), Bytes())
         #expect(try store.readOnlyTxn(request.rawSpan, weightMax: 1 << 20, into: &bytes).rest != nil)
@@ -72,7 +72,7 @@ import Testing
     }
 
     @Test(arguments: [true, false])
-    func `a watcher's previous pairs are left for later only if they are on the disk`(isCold: Bool) throws {
+    func `a watcher's previous pairs are deferred only if they are on the disk`(isCold: Bool) throws {
         let (hub, sink) = (WatchHub(seed: 1), TestSink())
         sink.room[9] = .max
         var request = WatcherRequest()

@@ -26,7 +26,7 @@ import Testing
     func check(_ store: KeyValueStore, stage: Int) throws {
         for wanted in HashVectorTests.expected where wanted.stage == stage {
             let name: Comment = "stage \(stage) revision \(wanted.revision)"
-            // Newer servers answer at the compacted revision itself, which the recorded ones refused.
+            // Newer servers respond at the compacted revision itself, which the recorded ones refused.
             if wanted.revision == store.compactedRevision && wanted.error == .compacted { continue }
             do throws(KeyValueError) {
                 let hash = try store.hash(wanted.revision)
@@ -116,7 +116,7 @@ import Testing
         try check(store, stage: 2)
     }
 
-    @Test func `a store that cannot be right is refused`() throws {
+    @Test func `an invalid store is refused`() throws {
         func open(_ key: String, _ value: String, _ table: StoreTable = .key) throws(RestoreError) {
             let disk = InMemoryStore()
             var batch = StoreBatch(number: 1)
@@ -134,7 +134,7 @@ import Testing
         #expect(throws: RestoreError.badCompactionRecord("scheduledCompactRev")) {
             try open("scheduledCompactRev", "01", .meta)
         }
-        // The mark a restore with a raised revision leaves.
+        // The marker record left by a restore that bumps the revision.
         try open("00000000000f00005f0000000000000000", "")
         try open(revision, "0a0163100418042001")
     }

@@ -77,7 +77,7 @@ import Testing
         #expect(index.arena.usedBytes == KeyArena.capacity(KeyNodes.bytes))
     }
 
-    /// As after a restart: some thousand keys at a time, each lot in order.
+    /// As after a restart: runs of a few thousand keys, each run sorted.
     @Test(arguments: Order.allCases, [1, 70, 3000])
     func `a restored index is the sorted list of its keys`(order: Order, lot: Int) {
         var random = SeededRandom(seed: 43)

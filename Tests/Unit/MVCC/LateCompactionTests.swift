@@ -37,7 +37,7 @@ import Testing
     }
 
     /// With no key alive, HashKV counts every record that is there: a tombstone left behind would make members differ.
-    @Test func `a tombstone goes although its key was written again`() throws {
+    @Test func `a tombstone is compacted although its key was written again`() throws {
         for isLate in [false, true] {
             let store = InMemoryStore()
             let kv = try KeyValueStore(store)
@@ -59,7 +59,7 @@ import Testing
         }
     }
 
-    @Test func `a tombstone that was found at a restart goes too`() throws {
+    @Test func `a tombstone loaded at a restart is compacted too`() throws {
         let store = InMemoryStore()
         let first = try KeyValueStore(store)
         put(first, "a")  // 2

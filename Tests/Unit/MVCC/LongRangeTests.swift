@@ -1,4 +1,4 @@
-// Answers that are read in pieces equal those read at once, byte for byte, whatever happens in between.
+// Responses that are read in chunks equal those read at once, byte for byte, whatever happens in between.
 
 import Primitives
 import Protobuf
@@ -7,7 +7,7 @@ import Testing
 @testable import MVCC
 
 extension StoreRun {
-    /// Any range, at once and in pieces; between the pieces the store goes on living.
+    /// Reads a random range at once and in chunks. The store keeps changing between the chunks.
     mutating func pieces() throws {
         let key = key()
         let end = end(key)
@@ -25,7 +25,7 @@ extension StoreRun {
             #expect(bytes == whole && result.count == expected.count && result.more == expected.more, comment)
             return
         }
-        // What is sorted or filtered may have to be found first.
+        // A sorted or filtered range may need a search first.
         #expect((result.pairs > 0 || !options.keepsKeyOrder || options.filters) && whole.starts(with: bytes), comment)
         var measured = bytes.count
         var ahead = cursor
@@ -51,7 +51,7 @@ extension StoreRun {
         #expect(bytes == whole, comment)
     }
 
-    /// Finds pieces of an answer and reads them later, as the server does.
+    /// Finds chunks of a response and reads them later, as the server does.
     mutating func take(_ answer: AnswerRest, _ bytes: inout [UInt8]) throws {
         while try !answer.measure(store) { liveOn() }
         let size = bytes.count + answer.bytesLeft
@@ -92,8 +92,8 @@ extension StoreRun {
     private let all = Array("key/".utf8)
     private let end = Array("key0".utf8)
 
-    @Test func `lengths that the index does not keep are looked up`() throws {
-        // Around the greatest length it has room for, which is of the whole stored pair.
+    @Test func `lengths that the index does not store are read from the store`() throws {
+        // Sizes around the largest that the index can hold, which counts the whole stored pair.
         let store = try filled(InMemoryStore(), keys: 60) { 65_490 + $0 }
         var whole: [UInt8] = []
         _ = try store.range(all.rawSpan, end.rawSpan, RangeOptions(), into: &whole)
@@ -105,9 +105,9 @@ extension StoreRun {
         #expect(measured == whole.count)
     }
 
-    /// Clients show it, and ask for pages until nothing is left. `weight`: 1 so that even counting takes many turns.
+    /// Clients display the count, and request pages until nothing is left. `weight`: 1 so that even counting takes many steps.
     @Test(arguments: [Int.max, 100_000, 1])
-    func `each page of a list tells how many keys are left, whatever was written since`(_ weight: Int) throws {
+    func `each page of a list reports how many keys are left, regardless of later writes`(_ weight: Int) throws {
         let store = try filled(InMemoryStore(), keys: 5_000) { _ in 10 }
         var options = RangeOptions()
         (options.revision, options.limit) = (store.currentRevision, 700)
@@ -143,10 +143,9 @@ extension StoreRun {
         }
     }
 
-    /// Only the best are kept for a small limit. Values and versions are the same for many keys.
+    /// Only the top pairs are kept for a small limit. Many keys have equal values and versions.
     @Test(arguments: [RangeOptions.Target.key, .version, .mod, .value], [RangeOptions.Order.ascend, .descend])
-    func `with a limit, a sorted answer is the beginning of the one without`(target: RangeOptions.Target, order: RangeOptions.Order) throws
-    {
+    func `a sorted response with a limit is a prefix of the one without`(target: RangeOptions.Target, order: RangeOptions.Order) throws {
         let store = try filled(InMemoryStore(), keys: 300) { $0 * 7 % 50 }
         var options = RangeOptions()
         (options.target, options.order, options.minModRevision) = (target, order, 5)
@@ -157,7 +156,7 @@ extension StoreRun {
         #expect(result.pairs == 40 && result.more && result.count == 300 && whole.starts(with: first))
     }
 
-    @Test func `a compaction waits for what is being read, and for nothing else`() throws {
+    @Test func `a compaction waits only for revisions that are being read`() throws {
         let disk = InMemoryStore()
         let store = try filled(disk, keys: 50) { _ in 10 }
         let before = store.currentRevision

@@ -1,5 +1,5 @@
-// Transactions whose answers are read in pieces, or whose compares are made in slices, answer like those that are done at once, byte for
-// byte, whatever happens in between.
+// Transactions whose responses are read in chunks, or whose compares run in slices, respond like those that run at once, byte for byte,
+// whatever happens in between.
 
 import Primitives
 import Protobuf
@@ -9,7 +9,7 @@ import Testing
 @testable import MVCC
 
 extension StoreRun {
-    /// A transaction that only reads, at once and in pieces.
+    /// A transaction that only reads, at once and in chunks.
     mutating func readOnlyTxn() throws {
         let request = transaction(depth: 1, writes: false).encoded()
         let comment: Comment = "seed \(seed) revision \(model.current)"
@@ -23,7 +23,7 @@ extension StoreRun {
         #expect(bytes == whole, comment)
     }
 
-    /// The answer is that of the revision at which the compares began, or began again after a compaction.
+    /// The response is that of the revision at which the compares began, or began again after a compaction.
     fileprivate mutating func slicedCompares() throws {
         let request = transaction(depth: 1, writes: false, readsHistory: false).encoded()
         let compares = SettledCompares(request)
@@ -96,7 +96,7 @@ extension StoreRun {
         }
     }
 
-    /// Two stores get the same transactions. One answers at once; the answers of the other are read later, one step of each at a time.
+    /// Two stores get the same transactions. One responds at once; the other's responses are read later, interleaved step by step.
     @Test(arguments: Effort.seeds(0..<30, quicklyEvery: 10))
     func `what a transaction reads between its own changes can be read later`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
@@ -119,7 +119,7 @@ extension StoreRun {
             let request = run.transaction(depth: 1, writes: true).encoded()
             var (whole, bytes) = ([UInt8](), [UInt8]())
             let ranges = TxnRanges(weightMax: Int.random(in: 0...600, using: &run.random))
-            // A range in the past may be refused, and is so by both.
+            // A range at a past revision may be refused, and then both stores refuse it.
             let wanted = try? prompt.txn(request.rawSpan, leaseExists: { _ in true }, into: &whole)
             let outcome = try? late.txn(request.rawSpan, ranges: ranges, leaseExists: { _ in true }, into: &bytes)
             #expect(outcome?.succeeded == wanted?.succeeded && late.currentRevision == prompt.currentRevision, "seed \(seed)")

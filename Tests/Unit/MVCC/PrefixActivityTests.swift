@@ -1,4 +1,4 @@
-// What is estimated of each prefix is near to what was written there, and forgotten after an hour.
+// The estimate for each prefix is close to what was written there, and expires after an hour.
 
 import Primitives
 import Testing
@@ -20,7 +20,7 @@ import Testing
         kv.activity.busiest(10).first { $0.prefix == Bytes(prefix.utf8) } ?? PrefixActivity.Line(prefix: [])
     }
 
-    @Test func `what is written, what grows and what shrinks is told apart`() throws {
+    @Test func `writes, growth and shrinkage are reported separately`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         var random = SeededRandom(seed: 5)
         for round in 0..<40_000 {
@@ -46,7 +46,7 @@ import Testing
         #expect(PrefixActivity.prefix(Bytes(key.utf8).rawSpan) == Bytes(prefix.utf8))
     }
 
-    @Test func `a stranger with a prefix for each key takes no more room`() throws {
+    @Test func `a client that uses a new prefix for each key cannot grow the table`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         for number in 0..<1_000 { put(kv, "/\(number)/x", 70_000) }
         for _ in 0..<5 { put(kv, "/true/x", 70_000) }

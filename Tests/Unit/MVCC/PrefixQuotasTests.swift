@@ -1,4 +1,4 @@
-// What is counted below a prefix is what is there, whatever happened; and what a request would add is what it adds.
+// The usage of a prefix always equals its stored size, and a request is charged at least what it adds.
 
 import Primitives
 import Protobuf
@@ -24,7 +24,7 @@ import Testing
         change(kv, quotas) { kv.put((PrefixQuotas.home + bytes(prefix)).rawSpan, bytes(limit).rawSpan, lease: 0) }
     }
 
-    @Test(arguments: 1...4) func `what is used is what is stored, after any history`(seed: UInt64) throws {
+    @Test(arguments: 1...4) func `usage equals the stored size after any history`(seed: UInt64) throws {
         var random = SeededRandom(seed: seed)
         let disk = InMemoryStore()
         let kv = try KeyValueStore(disk)
@@ -33,7 +33,7 @@ import Testing
         for round in 0..<500 {
             if round % 97 == 0 { set(kv, quotas, prefixes[round / 97 % 4], "1000") }
             change(kv, quotas) {
-                // The same key at most once in a transaction, as the rules of transactions have it.
+                // A transaction may write each key only once.
                 for digit in Set((0..<3).map { _ in Int.random(in: 0..<20, using: &random) }).sorted() {
                     let key = "/\(digit % 2 == 0 ? "a" : "b")/\(digit)"
                     // Beyond 64 KiB the index does not know the size.
@@ -113,7 +113,7 @@ import Testing
         #expect(applied > 300 && refused > 30, "seed \(seed): \(applied) applied, \(refused) refused")
     }
 
-    @Test func `a put is refused by what it adds, and a smaller one never is`() throws {
+    @Test func `a put is refused for its growth, and a shrinking put never is`() throws {
         let kv = try KeyValueStore(InMemoryStore())
         let quotas = PrefixQuotas()
         set(kv, quotas, "/a/", "1000")
@@ -127,7 +127,7 @@ import Testing
         change(kv, quotas) { put(kv, "/a/1", 900) }
         #expect(try growth("/a/1", 800).isEmpty)
         #expect(try quotas.refusal(growth("/a/2", 100)) != nil)
-        // Whoever lowers a quota below what is there has nobody's keys deleted.
+        // Lowering a quota below the current usage deletes no keys.
         set(kv, quotas, "/a/", "10")
         #expect(try growth("/a/1", 800).isEmpty && quotas.refusal(growth("/a/1", 901)) != nil)
         set(kv, quotas, "/a/", "2000")

@@ -1,4 +1,4 @@
-// Finds a piece of an answer and reads it in one go. The server leaves the reading to other threads.
+// Locates a chunk of a response and reads it in one call. The server does the reading on other threads.
 
 @testable import MVCC
 
@@ -9,7 +9,7 @@ extension KeyValueStore {
 }
 
 extension AnswerRest {
-    /// True when it was the last piece.
+    /// True when it was the last chunk.
     func next(_ store: KeyValueStore, weightMax: Int, into bytes: inout [UInt8]) throws(KeyValueError) -> Bool {
         let start = bytes.count
         try find(store, weightMax: weightMax).read(store.view, into: &bytes)

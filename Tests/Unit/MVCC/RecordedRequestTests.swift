@@ -1,4 +1,4 @@
-// Replays recorded requests to a real server on the store. The store's part of each answer must have the same bytes, and refusals
+// Replays recorded requests to a real server on the store. The store's part of each response must have the same bytes, and refusals
 // must have the same reason.
 
 import Primitives
@@ -9,7 +9,7 @@ import Testing
 
 @Suite struct RecordedRequestTests {
     @Test(arguments: ["kv", "txn", "compaction"])
-    func `answers are those of a recorded server`(section: String) throws {
+    func `responses equal those of a recorded server`(section: String) throws {
         var server = try StoreServer()
         var isInside = false
         var replayed = 0
@@ -53,7 +53,7 @@ struct StoreServer {
         return Hexadecimal.decode(text)!
     }
 
-    /// The recorded answer without what belongs to that server.
+    /// The recorded response without what belongs to that server.
     static func masked(_ method: String, _ bytes: [UInt8]) throws -> [UInt8] {
         func mask(_ header: ResponseHeader?) -> ResponseHeader { ResponseHeader(revision: header?.revision ?? 0) }
         switch method {
@@ -111,7 +111,7 @@ struct StoreServer {
             case .future: return .failure(Refusal(text: "etcdserver: mvcc: required revision is a future revision"))
             case .keyNotFound: return .failure(Refusal(text: "etcdserver: key not found"))
             case .leaseNotFound: return .failure(Refusal(text: "etcdserver: requested lease not found"))
-            case .noRoomToSort: fatalError("recorded requests are answered at once")
+            case .noRoomToSort: fatalError("recorded requests are served at once")
             }
         } catch {
             fatalError("\(error)")

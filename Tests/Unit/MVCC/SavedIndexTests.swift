@@ -26,7 +26,7 @@ import Testing
         return file.portions
     }
 
-    /// The same as a member writes it that serves.
+    /// The saved index as a running member writes it.
     private static func walked(_ store: KeyValueStore) -> [[UInt8]] {
         let file = SavedBytes()
         var walk = store.beginIndexWalk()
@@ -47,7 +47,7 @@ import Testing
         return RecordedFiles.lines(name).map { Hexadecimal.decode(String(decoding: $0, as: UTF8.self)) ?? [] }
     }
 
-    @Test(arguments: [false, true]) func `what was cut off or belongs to another layout is not taken`(whileServing: Bool) throws {
+    @Test(arguments: [false, true]) func `a truncated index or one with another layout is rejected`(whileServing: Bool) throws {
         let disk = InMemoryStore()
         let store = try KeyValueStore(disk)
         Self.fill(store, disk, 3000)
@@ -60,7 +60,7 @@ import Testing
     }
 
     /// An entry with a history so long that it has chunks of its own, and one that had them.
-    @Test func `large blocks and free ones are there again`() throws {
+    @Test func `large blocks and free blocks are restored`() throws {
         let disk = InMemoryStore()
         let store = try KeyValueStore(disk)
         let value: [UInt8] = [0x76]
@@ -91,9 +91,9 @@ import Testing
         again.index.verify()
     }
 
-    /// Members with an older program leave theirs to this one. If it fails, raise `SavedIndex.layout` or `SavedKeys.layout`, and then write
-    /// the files with REWRITE_GOLDEN=1.
-    @Test(arguments: [false, true]) func `an index of this layout means what it meant`(whileServing: Bool) throws {
+    /// This release must read the index that an older one saved. If the test fails, increment `SavedIndex.layout` or `SavedKeys.layout`,
+    /// and then rewrite the files with REWRITE_GOLDEN=1.
+    @Test(arguments: [false, true]) func `a golden index of the current layout still loads correctly`(whileServing: Bool) throws {
         let disk = InMemoryStore()
         let store = try KeyValueStore(disk)
         Self.fill(store, disk, 70)

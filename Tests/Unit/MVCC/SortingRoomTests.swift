@@ -1,4 +1,4 @@
-// Large sorted answers share their memory.
+// Large sorted ranges share a memory budget.
 
 import Primitives
 import Testing
@@ -29,7 +29,7 @@ import Testing
         return rest
     }
 
-    @Test func `the oldest has any size, others share the room, and get it back`() throws {
+    @Test func `the oldest sort is unlimited, and the others share the budget and release it`() throws {
         store.sortingRoom.pairsMax = Self.keys + 1_000
         var open = [try measured(), try measured()]
         #expect(throws: KeyValueError.noRoomToSort) { try measured() }
@@ -37,7 +37,7 @@ import Testing
         open.removeFirst()
         open.append(try measured())
 
-        // What was measured is not refused any more.
+        // A sort that has been measured is no longer refused.
         store.sortingRoom.pairsMax = 0
         for rest in open {
             let size = rest.bytesLeft

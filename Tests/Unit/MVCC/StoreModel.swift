@@ -1,4 +1,4 @@
-// A simple model of the store that ignores speed: a list of all changes ever made. The real store must give the same answers.
+// A simple model of the store that ignores speed: a list of all changes ever made. The real store must give the same responses.
 
 import Glibc
 import MVCC

@@ -9,7 +9,7 @@ import Testing
 
 @Suite struct StoreModelTests {
     @Test(arguments: Effort.seeds(0..<60, quicklyEvery: 10))
-    func `the store answers as the model does`(seed: UInt64) throws {
+    func `the store behaves like the model`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
         for _ in 0..<400 { try run.step() }
         try run.checkEverything()
@@ -23,7 +23,7 @@ struct StoreRun {
     var store: KeyValueStore
     var model = StoreModel()
     var keys: [[UInt8]]
-    /// An index that is being saved while the store goes on.
+    /// An index that is being saved while the store keeps running.
     var saving: (walk: IndexWalk, file: SavedBytes)?
 
     init(seed: UInt64) throws {
@@ -31,7 +31,7 @@ struct StoreRun {
         random = SeededRandom(seed: seed)
         disk.holdsCommits = true
         store = try KeyValueStore(disk, breather: Self.breather(seed))
-        // Few keys so that they meet often, many so that the tree splits and joins.
+        // Few keys so that operations often collide; many so that tree nodes split and merge.
         let count = seed % 3 == 0 ? 400 : 12
         var random = random.fork()
         keys = (0..<count).map { i in
@@ -52,7 +52,7 @@ struct StoreRun {
 
     mutating func key() -> [UInt8] { keys.randomElement(using: &random)! }
 
-    /// Some begin alike, for longer than sorting keeps of them.
+    /// Some values share a prefix that is longer than the one that sorting keeps.
     mutating func value() -> [UInt8] {
         let common = [UInt8](repeating: 0x42, count: random.chance(1, in: 3) ? 28 : 0)
         return common + (0..<Int.random(in: 0...20, using: &random)).map { _ in [0, 0x41, 0x42, 0x43].randomElement(using: &random)! }
@@ -88,14 +88,14 @@ struct StoreRun {
         store.index.verify()
     }
 
-    /// Lets the transactions that follow rest again and again. Whoever reads then sees the store as it is now.
+    /// Makes the following transactions yield often. Reads during a yield must see the store as it is now.
     private mutating func letOthersRead() {
         var others = self
         others.random = random.fork()
         let (store, breather) = (store, store.breather)
         breather.left = 1
         breather.pause = {
-            // The others' own reads go through many keys as well.
+            // The concurrent reads also visit many keys.
             if store.isConcealed { return }
             store.isConcealed = true
             others.readFromOutside()
@@ -207,7 +207,8 @@ struct StoreRun {
         compare(Pair.list(bytes), result, key, end, options)
     }
 
-    /// As another thread reads: found while the keys are shown, and read when they have changed. They stay shown for the next step.
+    /// Reads like another thread: locates pairs in the published view, and reads them after changes. The view stays published for the next
+    /// step.
     mutating func shownRange() throws {
         let key = key()
         let end = end(key)
@@ -229,7 +230,7 @@ struct StoreRun {
         then.compare(Pair.list(bytes), result, key, end, options)
     }
 
-    /// Any range there is.
+    /// Random range options.
     mutating func options() -> RangeOptions {
         var options = RangeOptions()
         options.revision = revision()
@@ -285,7 +286,7 @@ struct StoreRun {
         expected = Array(expected.prefix(limit))
         #expect(found.count == expected.count && result.pairs == found.count, comment)
         for (a, b) in zip(found, expected) {
-            // Among equals of the sort the order is free: same rank, and one of the candidates.
+            // Pairs with equal sort keys may come in any order, so check only the rank and that the pair is a candidate.
             guard let original = candidates.first(where: { $0.key == a.key }) else {
                 Issue.record("\(a) is not in the range: \(comment)")
                 continue
@@ -364,7 +365,7 @@ struct StoreRun {
         }
     }
 
-    /// Begins to save the index, or goes on with it.
+    /// Starts or continues saving the index.
     mutating func save() {
         var (walk, file) = saving ?? (store.beginIndexWalk(), SavedBytes())
         for _ in 0..<Int.random(in: 1...4, using: &random) where !walk.isFinished {
@@ -461,7 +462,7 @@ struct StoreRun {
             stored.append(RevisionKey.decode(key)!.revision)
             return true
         }
-        // The tombstone of a key that was put again in the same transaction, the compacted one, goes next time.
+        // The tombstone of a key that was put again in the compacted transaction is removed by the next compaction.
         let extra = Set(stored).subtracting(kept.map { Revision(main: $0.main, sub: $0.sub) })
         for revision in extra {
             let change = model.changes.first { $0.main == revision.main && $0.sub == revision.sub }

@@ -33,7 +33,7 @@ import Testing
     }
 
     @Test(arguments: 0..<12 as Range<UInt64>)
-    func `everything stored is told once, in order, whole revisions at a time`(seed: UInt64) throws {
+    func `every stored change is returned once, in order, in whole revisions`(seed: UInt64) throws {
         var run = try StoreRun(seed: seed)
         var (next, seen): (Int64, [Told]) = (1, [])
         var lost: Int64 = 0

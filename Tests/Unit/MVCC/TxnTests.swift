@@ -64,7 +64,7 @@ import Testing
     ]
 
     @Test(arguments: overlaps)
-    func `writes of one branch must not meet`(overlap: Overlap) {
+    func `writes of one branch must not overlap`(overlap: Overlap) {
         for request in [TxnRequest(success: overlap.operations), TxnRequest(failure: overlap.operations)] {
             let bytes = request.encoded()
             do throws(TxnRefusal) {
@@ -82,7 +82,7 @@ import Testing
         try TxnRules.check(bytes.rawSpan, operationsMax: 128)
     }
 
-    @Test func `a nested transaction has what its parent left of the limit`() throws {
+    @Test func `a nested transaction gets the remainder of its parent's operation limit`() throws {
         func nested(_ parent: Int, _ child: Int) -> [UInt8] {
             var operations = (1..<parent).map { TxnTests.put("p\($0)") }
             operations.append(TxnTests.txn((0..<child).map { TxnTests.put("c\($0)") }))
@@ -139,7 +139,7 @@ import Testing
         (compare("b", "", .value, .less, .value(Array("3".utf8))), false),
         (compare("c", "", .lease, .equal, .lease(7)), true),
         (compare("a", "", .lease, .equal, nil), true),
-        // What is not there: numbers are 0, a value is nothing.
+        // For a missing key the numbers are 0, and a value compare is false.
         (compare("x", "", .version, .equal, .version(0)), true),
         (compare("x", "", .mod, .greater, .modRevision(0)), false),
         (compare("x", "", .value, .notEqual, .value(Array("3".utf8))), false),
@@ -158,7 +158,7 @@ import Testing
         (compare("a", "", .version, Compare.CompareResult(rawValue: 77), .version(9)), true),
     ]
 
-    @Test func `compares hold as the rules say`() throws {
+    @Test func `compares follow the specification`() throws {
         let store = try store()
         for (i, (compare, holds)) in TxnTests.compares.enumerated() {
             var body: [UInt8] = []
@@ -203,7 +203,7 @@ import Testing
         try fails(TxnTests.range("a", revision: 2), .compacted)
     }
 
-    @Test func `of two errors the one that comes first is told`() throws {
+    @Test func `the first of two errors is reported`() throws {
         let store = try store()
         try store.compact(3)
         let compacted = TxnTests.range("a", revision: 2)
@@ -214,7 +214,7 @@ import Testing
             ])
         let inOrder = TxnRequest(success: [TxnTests.put("n"), compacted, nested]).encoded()
         #expect(throws: KeyValueError.compacted) { try store.checkDirectRanges(inOrder.rawSpan, leaseExists: { _ in true }) }
-        // The proposer says nothing of what is refused when the entry is applied.
+        // The proposer does not report errors that applying the entry will report.
         let reversed = TxnRequest(success: [TxnTests.put("n"), nested, compacted]).encoded()
         try store.checkDirectRanges(reversed.rawSpan, leaseExists: { _ in true })
         var body: [UInt8] = []
@@ -243,7 +243,7 @@ import Testing
         }
     }
 
-    @Test func `a delete takes the keys that the transaction has put`() throws {
+    @Test func `a delete includes the keys that the transaction has put`() throws {
         let store = try store()
         let request = TxnRequest(success: [TxnTests.put("n"), TxnTests.delete("b", [0]), TxnTests.range("a")]).encoded()
         var body: [UInt8] = []
@@ -255,7 +255,7 @@ import Testing
         #expect(store.keyCount == 1 && store.changes.count == 4)
     }
 
-    @Test func `only plain ranges are answered without the log`() throws {
+    @Test func `only plain ranges are served without the log`() throws {
         func readOnly(_ operations: [RequestOp]) throws -> (Bool, Bool) {
             let facts = try TxnRules.check(TxnRequest(failure: operations).encoded().rawSpan, operationsMax: 128)
             return (facts.isReadOnly, facts.isSerializable)
@@ -268,7 +268,7 @@ import Testing
         #expect(try readOnly([TxnTests.txn([TxnTests.range("a")])]) == (false, false))
     }
 
-    @Test func `a transaction costs what its dearer branch writes, nested ones with it`() throws {
+    @Test func `a transaction costs what its more expensive branch writes, including nested ones`() throws {
         func cost(_ then: [RequestOp], _ otherwise: [RequestOp] = []) throws -> Int {
             try TxnRules.check(TxnRequest(success: then, failure: otherwise).encoded().rawSpan, operationsMax: 128).cost
         }
@@ -278,7 +278,7 @@ import Testing
         #expect(try cost([TxnTests.put("a"), TxnTests.txn([TxnTests.put("b")], [TxnTests.put("b"), TxnTests.put("c")])]) == 3 * one)
     }
 
-    @Test func `a range at a revision of its own is known, wherever it stands`() throws {
+    @Test func `a range with an explicit revision is detected at any depth`() throws {
         let operation = TxnTests.range("a", revision: 1)
         for request in [TxnRequest(failure: [operation]), TxnRequest(success: [TxnTests.txn([operation])])] {
             #expect(try TxnRules.check(request.encoded().rawSpan, operationsMax: 128).readsHistory)

@@ -44,7 +44,7 @@ import Testing
         sink.room[9] = .max
         let stream = hub.open(tag: 9)
         _ = try hub.create(everything(from: 0), on: stream, small)
-        // Begins later than either store has come.
+        // Starts at a revision beyond both stores.
         _ = try hub.create(everything(from: 40), on: stream, small)
         hub.storeReplaced(known: small.currentRevision, by: large)
         while !hub.catchUp(large, sink) {}
@@ -68,7 +68,7 @@ import Testing
 
     /// `isLive`: it watches while the keys are deleted, and does not begin in the past.
     @Test(arguments: [true, false])
-    func `events of a large revision stay in the store, and no compaction takes them before they are read`(isLive: Bool) throws {
+    func `events of a large revision stay in the store, protected from compaction until they are read`(isLive: Bool) throws {
         let disk = InMemoryStore()
         let (store, hub, sink) = (try KeyValueStore(disk), WatchHub(seed: 1), TestSink())
         func keep() {
@@ -105,7 +105,7 @@ import Testing
         #expect(sink.taken.isEmpty && !store.isCompactionHeld)
     }
 
-    @Test func `a watcher behind many others is not forgotten`() throws {
+    @Test func `a watcher queued behind many others is not starved`() throws {
         let store = try store(3000)
         let hub = WatchHub(seed: 1)
         let sink = TestSink()
@@ -117,7 +117,7 @@ import Testing
         #expect(Set(sink.taken.map(\.watchID)).count == 1300)
     }
 
-    @Test func `a hundred thousand watchers come and go`() throws {
+    @Test func `a hundred thousand watchers are created and cancelled`() throws {
         let store = try store(1)
         let hub = WatchHub(seed: 1)
         let sink = TestSink()
@@ -171,7 +171,7 @@ struct WatchRun {
         var start: Int64
         /// Events received.
         var received = 0
-        /// Everything up to here was received, as far as deliveries say.
+        /// The deliveries so far cover everything up to this revision.
         var seen: Int64
         var isEnded = false
     }
@@ -230,7 +230,7 @@ struct WatchRun {
         }
     }
 
-    /// Tells it in steps, with others in between, and before anybody writes again.
+    /// Notifies watchers in steps, with other operations in between but before the next write.
     mutating func writeMuch() {
         base.write()
         hub.notify(base.store, sink)
@@ -435,7 +435,7 @@ struct WatchRun {
         }
     }
 
-    /// With room for everybody, everybody gets everything.
+    /// Once no stream is blocked, every watcher receives all of its events.
     mutating func drain() {
         for tag in streams.keys.sorted() {
             sink.room[tag] = .max

@@ -28,7 +28,7 @@ final class Ensemble {
         var isUp = true
         var isCutOff = false
         var hasStuckDisk = false
-        /// What the disk was told, and what it will have when each batch is synced.
+        /// The writes issued to the disk, and its content after each batch is synced.
         var written: Disk
         var durable: Disk
         var unsynced: [(ticket: WriteTicket, disk: Disk)] = []
@@ -60,16 +60,16 @@ final class Ensemble {
 
     var ids: [MemberID] { members.keys.sorted() }
 
-    // MARK: What happens
+    // MARK: Actions
 
-    /// A new cluster: everybody has the log that makes them its voters.
+    /// Starts a new cluster: every member has the bootstrap log that makes them voters.
     func start(_ ids: [MemberID]) {
         let log = Bootstrap.restart(members: ids.map { ($0, Self.change(.addNode, $0)) })
         for id in ids { members[id] = Member(id, Disk(hardState: log.hardState, entries: log.entries)) }
         settle()
     }
 
-    /// Somebody with an empty log, who learns everything from the leader.
+    /// Starts a member with an empty log, which gets everything from the leader.
     func join(_ id: MemberID) { members[id] = Member(id, Disk()) }
 
     static func change(_ kind: ConfChange.Kind, _ id: MemberID) -> Bytes { Bytes("\(kind.rawValue) \(id.rawValue)".utf8) }
@@ -111,9 +111,9 @@ final class Ensemble {
         for id in ids { with(id) { $0.tick() } }
     }
 
-    // MARK: What is seen
+    // MARK: Queries
 
-    /// Of the latest term in which somebody leads.
+    /// The leader of the latest term that has one.
     var leader: MemberID? {
         ids.filter { members[$0]?.isUp == true && members[$0]?.node.isLeader == true }.max { term(of: $0) < term(of: $1) }
     }
@@ -131,7 +131,7 @@ final class Ensemble {
         }.joined(separator: "\n")
     }
 
-    // MARK: The turn of a driver, until nobody has anything to do
+    // MARK: The driver's loop, until all members are idle
 
     private func settle() {
         var turns = 0

@@ -21,7 +21,7 @@ struct ForwardingTests {
 
     private static func proposals(_ node: inout RaftNode) -> [Message] { sent(by: &node).filter { $0.kind == .propose } }
 
-    @Test func `a proposal for a leader that has just handed over goes on to the next one`() {
+    @Test func `a proposal sent to a former leader is forwarded to the next one`() {
         var node = Self.formerLeader()
         node.step(Self.put)
         #expect(Self.proposals(&node).isEmpty)
@@ -34,14 +34,14 @@ struct ForwardingTests {
         #expect(Self.proposals(&node).isEmpty, "once")
     }
 
-    @Test func `it goes back to its proposer when that one leads now`() {
+    @Test func `a proposal returns to its proposer if that member leads now`() {
         var node = Self.formerLeader()
         node.step(Self.put)
         node.step(Message(.heartbeat, to: Self.one, from: Self.three, term: 3))
         #expect(Self.proposals(&node).map(\.to) == [Self.three])
     }
 
-    @Test func `a proposal is dropped when nobody leads for an election timeout`() {
+    @Test func `a proposal is dropped when there is no leader for an election timeout`() {
         var node = Self.formerLeader()
         node.step(Self.put)
         while node.softState.role == .follower { node.tick() }

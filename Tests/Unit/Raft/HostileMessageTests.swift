@@ -28,7 +28,7 @@ struct HostileMessageTests {
         for id in ids { #expect(cluster.texts(of: id) == ["a", "b"]) }
     }
 
-    @Test func `a sender that is no member cannot stop the members from voting`() {
+    @Test func `a non-member cannot stop the members from voting`() {
         let cluster = cluster()
         let term = cluster.term(of: ids[0]) + 1
         for id in ids { cluster.with(id) { $0.step(Message(.heartbeat, to: id, from: MemberID(77), term: term, commit: 1 << 40)) } }
@@ -56,7 +56,7 @@ struct HostileMessageTests {
         node.step(Message(.heartbeat, to: ids[0], from: ids[1], term: 3))
         let responses = sent(by: &node)
         #expect(responses.isEmpty && node.leader == .none && node.lastRejection == .contradictsCommitted)
-        // If the first message was forged, the real leader's next append ends the distrust.
+        // If the first message was forged, the real leader's next append clears the divergence.
         node.step(Message(.append, to: ids[0], from: ids[1], term: 3, logTerm: 2, index: 3, entries: [Entry(term: 3, index: 4)]))
         #expect(node.leader == ids[1] && node.lastIndex == 4)
     }

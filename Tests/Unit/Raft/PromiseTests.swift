@@ -30,15 +30,15 @@ struct PromiseTests {
         ("an earlier term", promise(1, three, 9), false), ("an entry that is gone", promise(2, one, 4), true),
         ("a later term", promise(3, .none, 3), true), ("an entry of another term", Promise(term: 2, vote: one, index: 3, logTerm: 2), true),
     ])
-    func `a member is silent exactly when it does not know its promise`(_ what: String, _ promise: Promise, _ isLost: Bool) {
+    func `a member is fenced exactly when its log is behind its ack watermark`(_ what: String, _ promise: Promise, _ isLost: Bool) {
         var restart = Self.restart()
         restart.promise = promise
         let node = Self.node(restart)
         #expect((node.silentAfter != nil) == isLost, "\(what)")
-        #expect(node.term == (isLost ? promise.term + 1 : 2), "\(what): it leaves the terms behind in which it promised something")
+        #expect(node.term == (isLost ? promise.term + 1 : 2), "\(what): it skips the terms up to its ack watermark")
     }
 
-    @Test func `a vote that is gone is not given again`() {
+    @Test func `a lost vote is not cast again`() {
         var restart = Self.restart(vote: .none)
         restart.promise = Self.promise()
         var node = Self.node(restart)
@@ -47,7 +47,7 @@ struct PromiseTests {
         #expect(answers.count == 1 && answers.allSatisfy(\.reject))
     }
 
-    @Test func `a silent member does not stand, catches up, and speaks again with the first entry of a later term`() {
+    @Test func `a fenced member does not campaign, catches up, and is unfenced by the first entry of a later term`() {
         var restart = Self.restart()
         restart.promise = Self.promise(2, Self.one, 7)
         var node = Self.node(restart)
@@ -65,7 +65,7 @@ struct PromiseTests {
         #expect(sent(by: &node).contains { $0.kind == .preVote })
     }
 
-    @Test func `a leader that counts on what is gone learns that its term has ended`() {
+    @Test func `a leader that relies on lost entries is deposed`() {
         var node = Self.node(Self.restart())
         node.step(Message(.heartbeat, to: Self.two, from: Self.one, term: 2, commit: 5))
         #expect(node.silentAfter == 2 && node.term == 3)
@@ -74,7 +74,7 @@ struct PromiseTests {
         #expect(sent(by: &node).contains { $0.to == Self.one && $0.term == 3 })
     }
 
-    @Test func `only what is durable is promised`() {
+    @Test func `the ack watermark covers only durable state`() {
         var node = Self.node(Self.restart())
         node.step(Message(.append, to: Self.two, from: Self.one, term: 5, logTerm: 1, index: 3, entries: [Entry(term: 5, index: 4)]))
         #expect(node.promise == nil, "the new term is not on the disk")

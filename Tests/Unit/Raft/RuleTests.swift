@@ -12,7 +12,7 @@ struct RuleTests {
         var isKept: @Sendable (Sabotage) -> Bool
     }
 
-    @Test(arguments: rules) func `a rule is kept, and it shows when it is not`(rule: Rule) {
+    @Test(arguments: rules) func `each rule holds, and breaking it is detected`(rule: Rule) {
         #expect(rule.isKept([]))
         #expect(!rule.isKept(rule.broken))
     }
@@ -65,7 +65,7 @@ struct RuleTests {
             node.step(Message(.vote, to: one, from: two, term: 3, logTerm: 1, index: 9))
             return sent(by: &node).allSatisfy { $0.kind != .voteResponse || $0.reject }
         },
-        Rule(testDescription: "a leader asks before it answers a read", broken: .readsUnconfirmed) {
+        Rule(testDescription: "a leader confirms its leadership before it serves a read", broken: .readsUnconfirmed) {
             var node = leader($0)
             _ = sent(by: &node)
             hasIt(&node, two, through: 1)
@@ -73,7 +73,7 @@ struct RuleTests {
             node.readIndex([7])
             return node.ready().readStates.isEmpty
         },
-        Rule(testDescription: "a leader has committed something before it answers a read", broken: .readsBeforeFirstCommit) {
+        Rule(testDescription: "a leader has committed something before it serves a read", broken: .readsBeforeFirstCommit) {
             var node = leader($0)
             _ = sent(by: &node)
             node.readIndex([7])
@@ -117,7 +117,7 @@ struct RuleTests {
             node.tick()
             return sent(by: &node).allSatisfy { $0.kind != .heartbeat || $0.to != three || $0.commit == 0 }
         },
-        Rule(testDescription: "who has forgotten a promise does not vote", broken: .trustsOldCopies) {
+        Rule(testDescription: "a member that is behind its ack watermark does not vote", broken: .trustsOldCopies) {
             let node = member($0, entries: [1], promise: Promise(term: 2, vote: two, index: 5, logTerm: 1))
             return node.silentAfter != nil
         },

@@ -35,7 +35,7 @@ struct Script: Sendable, CustomTestStringConvertible {
             if line.hasPrefix("# ") {
                 all.append(Script(file: file, title: String(line.dropFirst(2))))
             } else if !line.isEmpty, !all.isEmpty {
-                // A line may hold several; none has a full stop inside.
+                // A line may hold several sentences; none contains a full stop.
                 for sentence in line.split(separator: ".") {
                     let words = sentence.trimmingCharacters(in: .whitespaces)
                     if !words.isEmpty { all[all.count - 1].lines.append(Line(number: place + 1, sentence: words)) }
@@ -47,13 +47,13 @@ struct Script: Sendable, CustomTestStringConvertible {
 }
 
 @Suite struct ScriptTests {
-    @Test func `there are scripts, and a sentence that nobody understands fails`() throws {
+    @Test func `scripts exist, and an unknown sentence fails`() throws {
         #expect(Script.all.count >= 15)
         var stage = Stage()
         #expect(throws: Stage.Failure.self) { try stage.perform("1 dances") }
     }
 
-    @Test(arguments: Script.all) func `as written`(script: Script) throws {
+    @Test(arguments: Script.all) func `the script passes`(script: Script) throws {
         var stage = Stage()
         for line in script.lines {
             do { try stage.perform(line.sentence) } catch {
@@ -80,10 +80,10 @@ struct Stage {
 
     mutating func perform(_ sentence: String) throws {
         guard try !act(sentence), try !look(sentence) else { return }
-        throw Failure("nobody understands this")
+        throw Failure("unknown sentence")
     }
 
-    // MARK: Who is meant
+    // MARK: Parsing members
 
     private func members(_ words: Substring) throws -> [MemberID] {
         let words = words.lowercased()
@@ -105,7 +105,7 @@ struct Stage {
         if !isSo { throw Failure(what()) }
     }
 
-    // MARK: What happens
+    // MARK: Actions
 
     private mutating func act(_ sentence: String) throws -> Bool {
         if let found = sentence.wholeMatch(of: #/Members (.+) start/#) {
@@ -118,7 +118,7 @@ struct Stage {
             for id in try members(found.output.1) { cluster.cutOff(id, true) }
         } else if let found = sentence.wholeMatch(of: #/(.+) (?:is|are) back/#) {
             for id in try members(found.output.1) { cluster.cutOff(id, false) }
-            // Somebody has to say something first.
+            // A message must be exchanged first.
             for _ in 0..<3 { cluster.tick() }
         } else if let found = sentence.wholeMatch(of: #/(.+) crash(?:es)?/#) {
             for id in try members(found.output.1) { cluster.crash(id) }
@@ -177,7 +177,7 @@ struct Stage {
         return true
     }
 
-    // MARK: What must be so
+    // MARK: Assertions
 
     private func look(_ sentence: String) throws -> Bool {
         if sentence == "Nobody leads" {

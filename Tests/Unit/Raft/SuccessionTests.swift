@@ -1,4 +1,4 @@
-// When a leader's host reports that its process has ended, the others do not wait for it as they do for one that is only silent.
+// When a leader's process is reported gone, the followers campaign without waiting for an election timeout.
 
 import Primitives
 import Raft
@@ -30,7 +30,7 @@ struct SuccessionTests {
         return ticks
     }
 
-    @Test func `those who know take turns, long before an election timeout`() {
+    @Test func `followers that know the leader is gone campaign in order, long before an election timeout`() {
         var first = Self.follower(Self.one, of: Self.two)
         var second = Self.follower(Self.three, of: Self.two)
         first.reportGone(Self.two)
@@ -41,7 +41,7 @@ struct SuccessionTests {
         #expect(asked.map(\.to) == [Self.two, Self.three])
     }
 
-    @Test func `one that knows votes for another`() {
+    @Test func `a follower that knows the leader is gone votes for another member`() {
         var node = Self.follower(Self.three, of: Self.two)
         let request = Message(.preVote, to: Self.three, from: Self.one, term: 3)
         node.step(request)
@@ -51,7 +51,7 @@ struct SuccessionTests {
         #expect(sent(by: &node).contains { $0.kind == .preVoteResponse && !$0.reject && $0.term == 3 })
     }
 
-    @Test func `a leader that is heard of again is followed on`() {
+    @Test func `a message from the leader cancels the early campaign`() {
         var node = Self.follower(Self.one, of: Self.two)
         node.reportGone(Self.two)
         #expect(node.softState.leader == .none)
@@ -60,7 +60,7 @@ struct SuccessionTests {
         #expect(Self.ticksToCampaign(&node) >= 10)
     }
 
-    @Test func `what is said of another than the leader changes nothing`() {
+    @Test func `a report about a member other than the leader changes nothing`() {
         var node = Self.follower(Self.one, of: Self.two)
         node.reportGone(Self.three)
         node.reportGone(.none)
@@ -68,7 +68,7 @@ struct SuccessionTests {
         #expect(Self.ticksToCampaign(&node) >= 10)
     }
 
-    @Test func `a second leader of the same term is not listened to`() {
+    @Test func `a second leader of the same term is ignored`() {
         var node = Self.follower(Self.one, of: Self.two)
         _ = sent(by: &node)
         let entries = [Entry(term: 2, index: 1, data: [1])]
@@ -79,7 +79,7 @@ struct SuccessionTests {
         #expect(node.softState.leader == Self.three && node.rejections == 1, "a later term has another leader")
     }
 
-    @Test func `without pre-vote a wrong report would depose a leader: it is not believed`() {
+    @Test func `without pre-vote the report is ignored, because a wrong one would depose the leader`() {
         var node = Self.follower(Self.one, of: Self.two, preVote: false)
         node.reportGone(Self.two)
         #expect(node.softState.leader == Self.two)

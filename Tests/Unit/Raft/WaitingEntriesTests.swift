@@ -35,7 +35,7 @@ struct WaitingEntriesTests {
         _ = sent(by: &node)
         node.applied(to: 4)
         #expect(node.waitingBytes == first.dropFirst(4).reduce(0) { $0 + $1.weight })
-        // Another leader has something else there.
+        // A new leader has different entries at these indexes.
         let second = Self.entries(6...7, term: 3, bytes: 10)
         node.step(Self.append(second, after: (5, 2), commit: 7, term: 3))
         #expect(node.waitingBytes == first[4].weight + second.reduce(0) { $0 + $1.weight })

@@ -31,7 +31,7 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
 }
 
 @Suite struct MalformedStreamTests {
-    @Test func `every kind of message comes back as it went`() throws {
+    @Test func `every kind of message survives a round trip`() throws {
         let conf = ConfState(
             voters: [leader, follower], learners: [MemberID(3)], votersOutgoing: [MemberID(4)], learnersNext: [MemberID(5)],
             autoLeave: true)
@@ -62,7 +62,7 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
         #expect(feedMessages(framed([0x08, 0x08])).error == nil)
     }
 
-    @Test func `kinds that never travel are passed over, what follows is read`() {
+    @Test func `local-only message kinds are skipped, and what follows is read`() {
         var bytes = framed([]) + framed([0x08, 0x0a]) + framed([0x08, 0x13, 0x10, 0x01]) + framed([0x08, 0x63])
         MessageStreamEncoder.append(Message(.timeoutNow, to: follower, from: leader, term: 2), to: &bytes)
         var decoder = MessageStreamDecoder()
@@ -81,13 +81,13 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
         ("an entry that is cut", framed([0x08, 0x02, 0x3a, 0x02, 0x22, 0x09])),
         ("an append with a gap", framed([0x08, 0x03, 0x20, 0x01, 0x3a, 0x04, 0x10, 0x01, 0x18, 0x02])),
         ("an append from the future", framed([0x08, 0x03, 0x20, 0x01, 0x3a, 0x04, 0x10, 0x02, 0x18, 0x01])),
-    ]) func `message streams refuse`(_ name: String, _ bytes: Bytes) {
+    ]) func `invalid message streams are refused`(_ name: String, _ bytes: Bytes) {
         let result = feedMessages(bytes)
         #expect(result.messages == [])
         #expect(result.error != nil, "\(name)")
     }
 
-    @Test func `append streams refuse`() {
+    @Test func `invalid append streams are refused`() {
         #expect(feedAppends([3]).error == .frameType(3))
         #expect(feedAppends([1] + number(.max)).error == .tooLarge(.max, limit: AppendStreamDecoder.entriesMax))
         #expect(feedAppends([2] + number(1 << 21)).error == .tooLarge(1 << 21, limit: 1 << 20))
@@ -101,11 +101,11 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
             Issue.record("two large entries were taken")
             return
         }
-        // The first frame of a stream cannot go on anywhere: index 0, term 0 does not hold entries of term 1.
+        // The first frame of a stream has no append to continue: position (term 0, index 0) cannot carry entries of term 1.
         #expect(feedAppends([1] + number(1) + framed([0x10, 0x01, 0x18, 0x01]) + number(0)).error == .entryOrder)
     }
 
-    @Test func `an append goes on from the last one, else it is sent in full`() {
+    @Test func `an append that continues the last one is abbreviated, and any other is sent in full`() {
         var encoder = AppendStreamEncoder()
         func type(_ message: Message) -> UInt8 {
             var bytes: Bytes = []
@@ -124,7 +124,7 @@ private func append(_ entries: [Entry], term: Term = 3, logTerm: Term = 3, index
         #expect(type(append([], term: 4, logTerm: 4, index: 9)) == 1)
     }
 
-    @Test func `random bytes never do harm`() {
+    @Test func `random bytes never crash the decoders`() {
         let seed = UInt64.random(in: 0...(.max))
         print("random bytes: seed \(seed)")
         var random = SeededRandom(seed: seed)

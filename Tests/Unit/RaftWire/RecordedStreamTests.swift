@@ -62,7 +62,7 @@ func describe(_ message: Message) -> String {
         + "\(message.commit) \(message.reject ? 1 : 0) \(message.rejectHint) \(context) \(describe(message.entries))"
 }
 
-/// Cuts bytes into pieces of random length.
+/// Cuts bytes into chunks of random length.
 func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
     var random = SeededRandom(seed: seed)
     var all: [Bytes] = []
@@ -76,7 +76,7 @@ func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
 }
 
 @Suite struct RecordedStreamTests {
-    @Test(arguments: RecordedStream.messages) func `message streams are understood and written to the byte`(
+    @Test(arguments: RecordedStream.messages) func `message streams are decoded and re-encoded byte for byte`(
         _ stream: RecordedStream
     ) throws {
         for (seed, max) in [(1, 1), (2, 7), (3, 300), (4, 100_000)] {
@@ -98,7 +98,7 @@ func pieces(_ bytes: Bytes, seed: UInt64, max: Int) -> [Bytes] {
         }
     }
 
-    @Test(arguments: RecordedStream.appends) func `append streams are understood and written to the byte`(
+    @Test(arguments: RecordedStream.appends) func `append streams are decoded and re-encoded byte for byte`(
         _ stream: RecordedStream
     ) throws {
         for (seed, max) in [(1, 1), (2, 7), (3, 300), (4, 100_000)] {

@@ -27,7 +27,7 @@ private struct NoPasswords: PasswordHasher {
         return MemberCore(raft(voters: [id]), state, silentAfter: nil)
     }
 
-    /// Does everything that is to be done, and tells what it was.
+    /// Performs all pending actions and returns their descriptions.
     private func drive(_ core: MemberCore) -> [String] {
         var done: [String] = []
         while let action = core.next() {
@@ -74,7 +74,7 @@ private struct NoPasswords: PasswordHasher {
         #expect(core.state.kv.currentRevision == 3)
     }
 
-    @Test func `what a leader concludes ends with its leadership`() {
+    @Test func `leader-only proposals are dropped when the leadership ends`() {
         var raft = raft(voters: [id, other])
         raft.step(Message(.heartbeat, to: id, from: other, term: 7))
         while raft.hasReady { if let ticket = raft.ready().ticket { raft.persisted(through: ticket) } }
@@ -112,7 +112,7 @@ private struct NoPasswords: PasswordHasher {
         #expect(!core.readsAtOnce)
     }
 
-    @Test func `a change of members that was not taken gives leases no new time`() throws {
+    @Test func `a refused membership change does not restart lease TTLs`() throws {
         let core = try core()
         core.raft.campaign()
         _ = drive(core)
@@ -126,7 +126,7 @@ private struct NoPasswords: PasswordHasher {
         #expect(core.state.lessor.timeToLive(LeaseID(5), now: 6 * .second)?.remaining == 5)
     }
 
-    @Test func `large entries make a file due before there are many`() {
+    @Test func `large entries make a snap file due before the entry count does`() {
         var marks = LogMarks(every: 1000, bytesMost: 100, filesKept: 2, lastIndex: 5, indexes: [5])
         #expect(!marks.isDue(at: 7, bytes: 100) && marks.isDue(at: 7, bytes: 101))
         #expect(!marks.isDue(at: 5, bytes: 500), "there is nothing behind the last file")
@@ -139,7 +139,7 @@ private struct NoPasswords: PasswordHasher {
         #expect(!marks.isDue(at: 8, bytes: 201) && marks.isDue(at: 8, bytes: 202))
     }
 
-    @Test func `large entries are forgotten although there are few`() throws {
+    @Test func `large entries are compacted from memory although there are few`() throws {
         let core = try core()
         core.raft.campaign()
         _ = drive(core)
@@ -165,7 +165,7 @@ private struct NoPasswords: PasswordHasher {
         #expect(forgettable(0) == last)
     }
 
-    @Test func `the log goes up to the file before the newest, once the mark is synced`() {
+    @Test func `the WAL is released up to the second newest snap file once the snapshot record is synced`() {
         func file(_ index: LogIndex) -> SnapFile { SnapFile(data: nil, index: index, term: 1, confState: []) }
         var marks = LogMarks(every: 10, filesKept: 2, lastIndex: 0, indexes: [0])
         #expect(!marks.isDue(at: 10) && marks.isDue(at: 11) && marks.isDue(at: 3, needed: 2))

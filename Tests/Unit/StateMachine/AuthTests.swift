@@ -47,7 +47,7 @@ private struct PlainSigner: TokenSigner {
         Permission(permType: type, key: bytes(key), rangeEnd: bytes(end))
     }
 
-    @Test func `which changes count`() throws {
+    @Test func `which changes increment the auth revision`() throws {
         let auth = store()
         var batch = StoreBatch(number: 1)
         var counted: UInt64 = 1
@@ -110,7 +110,7 @@ private struct PlainSigner: TokenSigner {
         #expect(throwing { try auth.check(Identity("u", now), .write, key: bytes("a")) } == EtcdError.permissionDenied)
     }
 
-    @Test func `admin checks, in order, whatever the revision`() throws {
+    @Test func `admin checks run in order and ignore the auth revision`() throws {
         let (auth, _) = try enabled([])
         #expect(throwing { try auth.checkAdmin(Identity("", 99)) } == EtcdError.userEmpty)
         #expect(throwing { try auth.checkAdmin(Identity("nobody", 0)) } == EtcdError.userNotFound)
@@ -146,7 +146,7 @@ private struct PlainSigner: TokenSigner {
         #expect(!may("c"))
     }
 
-    @Test func `permissions stay sorted by key, equal keys as they came`() throws {
+    @Test func `permissions stay sorted by key, and equal keys keep their order`() throws {
         var (auth, batch) = try enabled([grant(.read, "m"), grant(.read, "a"), grant(.read, "m", "z"), grant(.read, "m", "p")])
         func listed() throws -> [String] {
             try auth.rolePermissions(name: "r").map {
@@ -163,7 +163,7 @@ private struct PlainSigner: TokenSigner {
         #expect(try listed() == ["a- 0", "m- 1", "m-p 0"])
     }
 
-    @Test func `names are bytes: what looks alike is not the same`() throws {
+    @Test func `names are compared as bytes`() throws {
         let auth = store()
         var batch = StoreBatch(number: 1)
         for name in ["e\u{301}", "\u{e9}", "b", "B", "a"] {
@@ -210,7 +210,7 @@ private struct PlainSigner: TokenSigner {
         #expect(restored.users[bytes("u")]?.passwordHash == bytes("hash:p"))
     }
 
-    @Test func `a signed token is made where somebody waits, and carries the revision`() throws {
+    @Test func `a signed token is created only where a client waits, and carries the revision`() throws {
         let (auth, _) = try enabled([], signer: PlainSigner())
         let clock = ApplyClock(now: 0, unixTime: 1000)
         let token = try auth.authenticate(name: "u", tokenPrefix: "", index: 9, isAwaited: true, clock: clock)
@@ -224,7 +224,7 @@ private struct PlainSigner: TokenSigner {
                 == EtcdError.verifyOnlyKey)
     }
 
-    @Test func `the answer for an unknown user takes a password check too`() throws {
+    @Test func `authenticating an unknown user also costs a password check`() throws {
         let (auth, _) = try enabled([])
         let check = try auth.passwordCheck(for: "nobody")
         #expect(check.hash.count == 60)
@@ -243,13 +243,13 @@ private struct PlainSigner: TokenSigner {
         #expect(tokens.count == 0)
     }
 
-    @Test func `tokens nobody uses do not pile up`() {
+    @Test func `unused tokens do not accumulate`() {
         var tokens = SimpleTokens(timeToLive: 10 * .second)
         for i in 0..<10_000 as Range<Int64> { tokens.assign(bytes("t.\(i)"), to: bytes("u"), now: i * .second) }
         #expect(tokens.count <= 11)
     }
 
-    @Test func `another password ends a user's tokens, and no other's`() throws {
+    @Test func `a password change invalidates only that user's tokens`() throws {
         var (auth, batch) = try enabled([])
         let clock = ApplyClock()
         let u = try auth.authenticate(name: "u", tokenPrefix: "aaaa", index: 5, isAwaited: false, clock: clock)
@@ -286,7 +286,7 @@ private struct PlainSigner: TokenSigner {
     // MARK: key intervals
 
     @Test(arguments: 1...40 as ClosedRange<UInt64>)
-    func `merged intervals say what all of them together say`(seed: UInt64) {
+    func `merged intervals cover exactly the union of their parts`(seed: UInt64) {
         var random = SeededRandom(seed: seed)
         // Keys of up to two letters of a small alphabet, and the keys right behind them.
         let letters = Array("abcd".utf8)
@@ -317,7 +317,7 @@ private struct PlainSigner: TokenSigner {
             let end: Bytes = random.chance(1, in: 3) ? [] : (random.chance(1, in: 6) ? [0] : key())
             let expected: Bool
             if end == [0] {
-                // Beyond the universe only an open part helps.
+                // Only an open-ended interval covers keys beyond the test's key set.
                 expected =
                     covered(from) && valid.contains { $0.1 == [0] }
                     && universe.allSatisfy {

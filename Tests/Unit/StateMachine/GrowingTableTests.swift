@@ -4,7 +4,7 @@ import Testing
 @testable import StateMachine
 
 @Suite struct GrowingTableTests {
-    @Test func `it has what a dictionary has, in parts that stay small`() {
+    @Test func `the table behaves like a dictionary, and its parts stay small`() {
         var random = SeededRandom(seed: 1)
         var (table, model) = (GrowingTable<Bytes, Int>(), [Bytes: Int]())
         for step in 0..<12_000 {

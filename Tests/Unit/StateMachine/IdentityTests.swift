@@ -56,7 +56,7 @@ import Testing
     }
 
     @Test(arguments: ["", "+1", "-1", "g", "12345678901234567", " 1"])
-    func `what is no id`(text: String) {
+    func `invalid ids are refused`(text: String) {
         #expect(MemberID(hexadecimal: text) == nil)
     }
 
@@ -96,7 +96,7 @@ import Testing
         #expect(!ClusterVersion.isDowngraded(to: ClusterVersion(3, 6), members: three + [nil]))
     }
 
-    @Test func `members of 3.4 get the older form of facts about members, and nobody else does`() {
+    @Test func `the legacy membership form is used only with members of 3.4`() {
         let v = { (text: String) in ClusterVersion(text) }
         func form(_ cluster: String?, _ members: [String?]) -> MembershipForm? {
             MembershipForm.needed(cluster: cluster.flatMap { v($0) }, members: members.map { $0.flatMap { v($0) } })
@@ -110,7 +110,7 @@ import Testing
         #expect(form("3.4.0", ["3.7.1", "3.5.1"]) == .requests, "the last of them is gone")
     }
 
-    @Test func `levels are named by their releases`() {
+    @Test func `compatibility versions are named after their releases`() {
         #expect(Level.all.map(\.name) == ["3.5", "3.6", "3.7"] && Level(named: "3.6") == .v3_6 && Level(named: "3.4") == nil)
         // kubeadm asks for 3.5.24 at least.
         #expect(Level.all.allSatisfy { $0.release >= ClusterVersion(3, 5, 24) && $0.release.release == $0.version })

@@ -50,7 +50,7 @@ import Testing
         #expect(try grant(&lessor, -7, 10) == 10)
     }
 
-    @Test func `a renewal moves the end, without a trace in the queue`() throws {
+    @Test func `a renewal moves the deadline without touching the queue`() throws {
         var lessor = leader()
         _ = try grant(&lessor, 7, 10)
         for second in 1...30 as ClosedRange<Int64> {
@@ -68,7 +68,7 @@ import Testing
         #expect(lessor.takeExpired(now: 99 * .second, max: 10) == [])
     }
 
-    @Test func `a lease under an id that was used before has its own time`() throws {
+    @Test func `a lease that reuses an id has its own deadline`() throws {
         var lessor = leader()
         _ = try grant(&lessor, 7, 2)
         var batch = StoreBatch(number: 1)
@@ -109,7 +109,7 @@ import Testing
         #expect(lessor.renew(LeaseID(7), now: 10) == .renewed(ttl: Lessor.ttlMax, clearCheckpoint: false))
     }
 
-    @Test func `listed by the time left on the leader, by id elsewhere`() throws {
+    @Test func `leases are listed by remaining time on the leader, and by id elsewhere`() throws {
         var lessor = leader()
         for (id, ttl) in [(1, 30), (2, 10), (3, 20)] as [(Int64, Int64)] { _ = try grant(&lessor, id, ttl) }
         #expect(lessor.listing.ids.map(\.rawValue) == [2, 3, 1])
@@ -132,7 +132,7 @@ import Testing
         #expect(Set(seen).count == 1200)
     }
 
-    @Test func `after a promotion a pile of leases ends spread out`() throws {
+    @Test func `after a promotion, leases with equal deadlines are spread out`() throws {
         var lessor = Lessor(Lessor.Settings())
         for id in 1...5000 as ClosedRange<Int64> { _ = try grant(&lessor, id, id <= 4000 ? 60 : 100) }
         lessor.promote(now: 0)
@@ -167,10 +167,10 @@ import Testing
         lessor.demote()
         let start = 1000 * Nanoseconds.second
         lessor.promote(now: start)
-        // The deadlines of the leadership before have long passed.
+        // The deadlines of the previous leadership have long passed.
         #expect(lessor.timeToLive(LeaseID(5000), now: start)?.remaining == 61)
         #expect(lessor.renew(LeaseID(4999), now: start) == .renewed(ttl: 60, clearCheckpoint: false))
-        // One that is listed already and one that is not make room for new ones.
+        // Revoke one lease that is listed already and one that is not, so that new leases reuse their slots.
         for (old, new) in [(1, 6001), (4998, 6002)] as [(Int64, Int64)] {
             lessor.remove(LeaseID(old), into: &batch)
             _ = try grant(&lessor, new, 10, now: start)
@@ -190,7 +190,7 @@ import Testing
         #expect(ends.values.min() == 61)
     }
 
-    @Test func `leases that were renewed together are passed in slices, and an expired one behind them is found`() throws {
+    @Test func `leases renewed together are skipped in slices, and an expired one after them is found`() throws {
         var lessor = leader()
         for id in 1...5000 as ClosedRange<Int64> {
             _ = try grant(&lessor, id, 10)
@@ -203,7 +203,7 @@ import Testing
         #expect(calls.flatMap { $0 } == [LeaseID(5001)])
     }
 
-    @Test func `a leadership that ends during its takeover leaves nothing to the next`() throws {
+    @Test func `an interrupted takeover does not affect the next leadership`() throws {
         var lessor = Lessor(Lessor.Settings())
         for id in 1...700 as ClosedRange<Int64> { _ = try grant(&lessor, id, 60) }
         lessor.promote(now: 0)
@@ -217,7 +217,7 @@ import Testing
         #expect(ended.map(\.rawValue).sorted() == Array(1...700))
     }
 
-    @Test func `checkpoints: who is due, once per interval, at most a thousand`() throws {
+    @Test func `checkpoints: which leases are due, once per interval, at most a thousand`() throws {
         var settings = Lessor.Settings()
         settings.checkpoints = true
         var lessor = leader(settings)
@@ -287,7 +287,7 @@ import Testing
     }
 
     @Test(arguments: 1...20 as ClosedRange<UInt64>)
-    func `random lives agree with a scan`(seed: UInt64) throws {
+    func `random operations agree with the model`(seed: UInt64) throws {
         var random = SeededRandom(seed: seed)
         var lessor = leader()
         var model = Model()

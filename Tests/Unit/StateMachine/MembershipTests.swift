@@ -48,18 +48,18 @@ import Testing
         "", "[]", "{", #"{"id":"1"}"#, #"{"id":-1}"#, #"{"id":1,"peerURLs":"x"}"#, #"{"id":1,"name":7}"#, #"{"id":1}x"#,
         #"{"id":18446744073709551616}"#,
     ])
-    func `what is no member`(text: String) {
+    func `invalid member JSON is refused`(text: String) {
         #expect(MemberRecord(json: bytes(text)) == nil)
     }
 
-    @Test func `names of fields fit in any case, the last one counts, null is absent`() {
+    @Test func `field names match in any case, the last one wins, and null is absent`() {
         let text = #" { "ID" : 7, "peerurls" : [ "a" ], "extra":{"x":[1,2.5e3,null]}, "name":"x", "Name":"y", "clientURLs":null } "#
         #expect(MemberRecord(json: bytes(text)) == MemberRecord(id: MemberID(7), peerURLs: ["a"], name: "y"))
         #expect(GoJSON.parse(bytes(#""\u0041\ud83d\ude00\ud800x\/""#)) == .string("A😀\u{fffd}x/"))
         #expect(GoJSON.parse(Bytes(repeating: 0x5b, count: 100_000)) == nil)
     }
 
-    @Test func `what an entry wants`() {
+    @Test func `entries decode to membership changes`() {
         func change(_ kind: Int32, _ node: UInt64, _ context: String) -> Membership.Change? {
             Membership.Change(kind: kind, node: MemberID(node), context: bytes(context))
         }
@@ -110,7 +110,7 @@ import Testing
         #expect(failure { try wide.check(.add(freshLearner)) } == nil)
     }
 
-    @Test func `changes, and what is left of them after a restart`() throws {
+    @Test func `changes are applied and survive a restart`() throws {
         let store = InMemoryStore()
         var batch = StoreBatch(number: 1)
         var membership = Membership()
@@ -177,7 +177,7 @@ import Testing
         }
     }
 
-    @Test func `one that has just come back counts as there when another is to go, but not as steady`() {
+    @Test func `a recently reconnected member counts as present in a removal check, but not as steady`() {
         let three = members([member(1), member(2), member(3)])
         let reach: [UInt64: Membership.Reach] = [1: .steady, 2: .recent, 3: .away]
         let removed = { (id: UInt64) in
@@ -207,7 +207,7 @@ import Testing
         #expect(membership.members.count == 3)
         #expect(membership.members.allSatisfy { $0.peerURLs.count == 1 && $0.isStarted && $0.clientURLs.count == 1 })
         #expect(membership.version?.release == ClusterVersion(version)?.release)
-        // And what we would write says the same.
+        // The document that Covey would write has the same content.
         let again = try Membership(snapshotDocument: membership.snapshotDocument)
         #expect(again.members == membership.members && again.version == membership.version)
     }
@@ -244,7 +244,7 @@ import Testing
         (#"{"Root":{"Children":{"0":{"Children":{"version":{"Value":"three"}}}}}}"#, .badVersion("three")),
         (#"{"Root":{"Children":{"0":{},"1":{"Children":{"k":{"Value":"v"}}}}}}"#, .holdsUserData),
     ])
-    func `documents that cannot be taken over`(text: String, expected: SnapshotDocumentError) {
+    func `unusable documents are refused`(text: String, expected: SnapshotDocumentError) {
         #expect(throws: expected) { try Membership(snapshotDocument: bytes(text)) }
     }
 }

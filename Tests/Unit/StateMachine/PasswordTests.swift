@@ -11,7 +11,7 @@ import Testing
 @Suite struct PasswordTests {
     private let quick = Bcrypt(cost: 4)
 
-    @Test func `a hash has etcd's form and fits its password only`() throws {
+    @Test func `a hash has etcd's form and matches only its password`() throws {
         let hash = try #require(quick.hash(bytes("secret")))
         #expect(hash.count == 60)
         #expect(String(decoding: hash, as: UTF8.self).hasPrefix("$2a$04$"))
@@ -22,7 +22,7 @@ import Testing
     }
 
     /// The stored user of the recorded 3.5.1 member, whose password was "secret".
-    @Test func `a real member's hash fits`() throws {
+    @Test func `a real member's hash matches`() throws {
         let row = try #require(try Recorded.lines("store-3.5.1.txt").first { $0[0] == "authUsers" })
         let user = try User(decoding: try Recorded.hex(row[2]))
         #expect(user.name == bytes("alice"))
@@ -30,14 +30,14 @@ import Testing
         #expect(!quick.matches(bytes("secre"), hash: user.password))
     }
 
-    @Test func `the empty password is one like others`() throws {
+    @Test func `the empty password works like any other`() throws {
         let hash = try #require(quick.hash([]))
         #expect(quick.matches([], hash: hash))
         #expect(!quick.matches(bytes("x"), hash: hash))
     }
 
     @Test(arguments: ["", "x", "$2a$04$short", "$1$saltsalt$qjXMvbEw8oaL.CzflDtaK/", "*0", "$2a$99$" + String(repeating: "a", count: 53)])
-    func `what is no bcrypt hash fits nothing`(hash: String) {
+    func `an invalid bcrypt hash matches nothing`(hash: String) {
         #expect(!quick.matches([], hash: bytes(hash)))
         #expect(!quick.matches(bytes("x"), hash: bytes(hash)))
     }
@@ -47,7 +47,7 @@ import Testing
         #expect(Bcrypt(cost: asked).cost == used)
     }
 
-    @Test func `the hash for unknown users can be checked, and fits nothing`() throws {
+    @Test func `the hash for unknown users can be checked, and matches nothing`() throws {
         let auth = AuthStore(hasher: quick)
         var batch = StoreBatch(number: 1)
         try auth.userAdd(name: "root", password: "p", hashedPassword: "", noPassword: false, into: &batch)

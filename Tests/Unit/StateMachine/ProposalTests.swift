@@ -11,7 +11,7 @@ import Testing
 @testable import StateMachine
 
 @Suite struct ProposalTests {
-    /// As `Member` makes entries of what it is asked to propose.
+    /// Builds an entry as the server does for a proposal.
     private func entry(_ kind: UInt32, _ body: RawSpan, id: UInt64) -> Bytes {
         var data: Bytes = []
         InternalRaftRequest.append(to: &data, header: RequestHeader(id: id), kindField: kind, body: body)
@@ -22,7 +22,7 @@ import Testing
         (try? M(decoding: message)).map { (M.requestKind, $0.encoded()) }
     }
 
-    /// What the API makes of a client's message; nil when it refuses it.
+    /// The bytes that the API would propose for a client's message; nil if it refuses the message.
     private func accepted(_ kind: UInt32, _ message: Bytes) throws -> Bytes? {
         switch kind {
         case RequestKind.put:
@@ -35,7 +35,7 @@ import Testing
             do throws(GRPCStatus) {
                 if let txn = try CheckedTxn(message.rawSpan, operationsMax: 128) { return txn.checked.withBody { Bytes($0) } }
             } catch { return nil }
-            // Once more, without what nobody knows: now it is accepted or refused, and not said to hold more again.
+            // Retry without unknown fields: now the request must be accepted or refused, and not need re-encoding again.
             let plain = try TxnRequest(decoding: message).encoded()
             do throws(GRPCStatus) {
                 guard let txn = try CheckedTxn(plain.rawSpan, operationsMax: 128) else {
@@ -54,7 +54,7 @@ import Testing
     }
 
     @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1, 2])
-    func `what the API accepts can be applied by everybody`(seed: UInt64) throws {
+    func `every request that the API accepts can be applied by every member`(seed: UInt64) throws {
         var maker = MessageMaker(seed: seed)
         let (proposer, other) = (try TestWorld(), try TestWorld(settings: TestWorld.settings(member: 9)))
         let kinds: [(UInt32, MessageDescriptor)] =
@@ -69,7 +69,7 @@ import Testing
             guard let body = try accepted(kind, message) else { continue }
             count += 1
             let data = entry(kind, body.rawSpan, id: UInt64(number + 1))
-            // What members say of themselves and of the cluster's version is no client's to ask for.
+            // Clients cannot propose member attributes or the cluster version.
             if kind == RequestKind.memberAttributesSet || kind == RequestKind.clusterVersionSet { continue }
             let said = "seed \(seed), message \(number), kind \(kind): \(Hexadecimal.encode(message))"
             let canApply = proposer.state.canApply(data.rawSpan)
@@ -87,7 +87,7 @@ import Testing
     }
 
     @Test(arguments: [UInt64.random(in: 0...UInt64.max), 1])
-    func `an entry that ends a member leaves no trace, and would not have been passed on`(seed: UInt64) throws {
+    func `an entry that halts a member changes nothing, and the leader would have refused it`(seed: UInt64) throws {
         var maker = MessageMaker(seed: seed)
         var (halts, refusals) = (0, 0)
         let world = try TestWorld()
@@ -109,11 +109,11 @@ import Testing
             #expect(world.state.appliedIndex == index && !world.state.hasBatch, "\(said)")
             #expect(TestWorld.dump(world.store.view()).count == before)
         }
-        // Both happen; an entry without an id is refused only for the sake of others.
+        // Both outcomes occur. An entry without an id is refused only because other implementations crash on it.
         #expect(halts > Effort.count(100, quickly: 20) && refusals > 0, "\(halts) \(refusals)")
     }
 
-    @Test func `nested transactions end at a bound of their own`() throws {
+    @Test func `the nesting depth of transactions has its own limit`() throws {
         func nested(_ depth: Int) -> Bytes {
             var txn = TxnRequest(success: [RequestOp(request: .requestPut(PutRequest(key: [1])))])
             for _ in 1..<depth { txn = TxnRequest(success: [RequestOp(request: .requestTxn(txn))]) }
@@ -134,7 +134,7 @@ import Testing
             deep.appendWire(2, message: operation.rawSpan)
         }
         #expect(throws: EtcdError.tooManyOps) { try RequestChecks.txn(deep.rawSpan, operationsMax: .max) }
-        // Members of other kinds may take more from their clients.
+        // Other implementations may accept deeper nesting from their clients.
         let world = try TestWorld()
         let log = entry(RequestKind.txn, deep.rawSpan, id: 1)
         let canApply = world.state.canApply(log.rawSpan)
@@ -142,7 +142,7 @@ import Testing
         #expect(world.apply(data: log, awaited: false).0.effect == .halt(.undecodableEntry(index: world.index)))
     }
 
-    @Test func `a size in a view is that of the message`() throws {
+    @Test func `a view's encoded size equals that of its message`() throws {
         var maker = MessageMaker(seed: 5)
         for _ in 0..<500 {
             let put = try PutRequest(decoding: maker.whole(PutRequest.descriptor)).encoded()
@@ -155,7 +155,7 @@ import Testing
         }
     }
 
-    @Test func `names that are no text: a user, a role, a restart`() throws {
+    @Test func `user and role names that are not UTF-8 survive a restart`() throws {
         let (latin, broken) = (AnyText([0x63, 0x61, 0x66, 0xe9]), AnyText([0xff]))
         let world = try TestWorld()
         for request: InternalRaftRequest.Kind in [

@@ -48,7 +48,7 @@ import Testing
         for line in try Recorded.lines("store-\(version).txt") {
             if line[0] == "hash" {
                 let revision = try #require(Int64(line[1]))
-                // At the compacted revision itself newer releases answer, and so do we.
+                // At the compacted revision itself newer releases respond, and so do we.
                 if revision == 6 { continue }
                 let hash = try? world.state.kv.hash(revision).hash
                 #expect(hash.map(String.init) ?? "refused" == line[2], "hash at \(revision)")
@@ -58,7 +58,7 @@ import Testing
         }
         world.submit()
         var found = TestWorld.dump(world.store.view())
-        // Releases of then deleted the tombstone at the compacted revision; it is in no hash.
+        // Those releases deleted the tombstone at the compacted revision; no hash includes it.
         found.removeAll { $0 == "key 00000000000000065f000000000000000074 0a0162" }
         if version == "3.4.23" {
             // It recorded neither the term nor the configuration, and hashed the password with a salt of its own.
@@ -66,7 +66,7 @@ import Testing
             found.removeAll { row in absent.contains { row.hasPrefix($0) } }
             expected.removeAll { row in absent.contains { row.hasPrefix($0) } }
         } else {
-            // 3.5.1 does not write published attributes into its database, a defect later mended.
+            // 3.5.1 does not write published attributes into its database, a bug that was fixed later.
             let mended = expected.firstIndex { $0.hasPrefix("members ") }
             let at = try #require(mended)
             let member = MemberRecord(

@@ -6,7 +6,7 @@ import Testing
 @Suite struct SortedKeysTests {
     private func key(_ number: Int) -> Bytes { Bytes("\(10_000 + number)".utf8) }
 
-    @Test func `it has the keys of a set in order, in parts that stay small`() {
+    @Test func `the keys equal a sorted set, and the parts stay small`() {
         var random = SeededRandom(seed: 1)
         var (keys, model) = (SortedKeys(), Set<Int>())
         for removals in [1, 5, 10, 0] {

@@ -87,7 +87,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
                 } else if case .failed(let other) = answer {
                     Issue.record("\(name): \(other)")
                 }
-                // And it ends with the alarm.
+                // The restriction ends when the alarm is cleared.
                 world.expectSuccess(alarm(.deactivate, type))
                 world.expectSuccess(put("a"))
             }
@@ -103,7 +103,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect((response == .failed(EtcdError.noSpace)) == isRefused)
     }
 
-    @Test func `alarms: what is answered`() throws {
+    @Test func `responses to alarm requests`() throws {
         let world = try TestWorld()
         func alarms(_ request: Kind) throws -> ([String], Applied.Effect) {
             let (applied, answer) = world.apply(request)
@@ -164,7 +164,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             ("txn of nothing", txn([]), nil),
             ("txn, a compare denied", .txn(TxnRequest(compare: [compareX])), denied),
             ("txn, the other branch denied", txn([], else: [putOp("x")]), denied),
-            ("txn, a direct range is not looked at in the log", txn([putOp("a"), range("x")]), nil),
+            ("txn, a direct range is not checked in the log", txn([putOp("a"), range("x")]), nil),
             ("txn, a nested range is", txn([txnOp(TxnRequest(success: [range("x")]))]), denied),
             ("txn, a nested put is", txn([txnOp(TxnRequest(failure: [putOp("x")]))]), denied),
             ("txn, a put onto another's lease", txn([putOp("a", lease: 7)]), denied),
@@ -183,7 +183,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
             } else {
                 Issue.record("\(name): \(answer)")
             }
-            // Root may do all of it, and nobody without a name anything.
+            // Root may do all of it, and an anonymous caller none of it.
             let (other, _) = try guarded()
             let root = Identity("root", other.state.auth.revision)
             if case .failed(let status) = other.apply(kind, as: root).1 { #expect(status == EtcdError.leaseNotFound, "\(name)") }
@@ -208,7 +208,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(check(txn([putOp("a")], else: [range("a", revision: 99)]), u) == nil)
     }
 
-    @Test func `3.5.1's rules: nested transactions are not looked into`() throws {
+    @Test func `3.5.1's rules: nested transactions are not checked`() throws {
         var settings = TestWorld.settings()
         settings.authRules = .before3530
         let (strict, u) = try guarded()
@@ -254,12 +254,12 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
 
     // MARK: what stops a member
 
-    @Test func `entries that cannot be followed`() throws {
+    @Test func `entries that cannot be applied halt the member`() throws {
         let header = RequestHeader(id: 5)
         let unknown: Bytes = [0xe2, 0x7d, 0x00]  // field 2012
         let table: [(String, Bytes, (LogIndex) -> HaltReason)] = [
             ("damaged", [0xff, 0xff], { .undecodableEntry(index: $0) }),
-            ("a kind nobody knows", unknown, { .unknownRequest(index: $0) }),
+            ("an unknown kind", unknown, { .unknownRequest(index: $0) }),
             ("no kind", InternalRaftRequest(header: header).encoded(), { .unknownRequest(index: $0) }),
             ("a damaged put", [0x22, 0x02, 0x0a, 0x05], { .undecodableEntry(index: $0) }),
             (
@@ -306,7 +306,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         request.val = "3.4.0"
         let wrapped = InternalRaftRequest(kind: .v2(request), header: RequestHeader(id: 3)).encoded()
         #expect(world.apply(data: wrapped).0.effect == .clusterVersionChanged(ClusterVersion(3, 4), from: ClusterVersion(3, 5)))
-        // Attributes of somebody unknown change nothing here.
+        // Attributes of an unknown member change nothing.
         let stranger = MemberRecord(id: MemberID(0xcd), peerURLs: [], name: "s", clientURLs: ["c"])
         #expect(world.apply(data: LegacyEntry.publish(requestID: 1, stranger).data).0.effect == .none)
         #expect(world.state.membership[stranger.id] == nil)
@@ -325,7 +325,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         for data in [request.encoded(), wrapped.encoded()] { #expect(LegacyEntry.keyOfClient(in: data.rawSpan) == key) }
     }
 
-    @Test func `legacy entries are known by their form, since they end members of 3.7`() throws {
+    @Test func `legacy entries, which crash members of 3.7, are recognized by their form`() throws {
         func isLegacy(_ data: Bytes) -> Bool { LegacyEntry.isOne(data.rawSpan) }
         let me = MemberRecord(id: MemberID(0xab), peerURLs: ["http://p:1"], name: "n", clientURLs: ["http://c:1"])
         #expect(isLegacy(LegacyEntry.publish(requestID: 77, me).data))
@@ -416,7 +416,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         #expect(restarted.state.appliedIndex == 500 && restarted.state.appliedTerm == 7)
     }
 
-    // MARK: nothing but the log decides
+    // MARK: only the log determines the state
 
     /// Some request that may or may not succeed.
     private func anything(_ random: inout SeededRandom, _ world: TestWorld) -> Kind {
@@ -466,7 +466,7 @@ private func alarm(_ action: AlarmRequest.AlarmAction, _ type: AlarmType, member
         }
     }
 
-    /// Three members of one cluster apply the same log: the first answers clients, the second only follows, under another
+    /// Three members of one cluster apply the same log: the first serves clients, the second only follows, under another
     /// clock and as a leader, and the third is restarted now and then, sometimes losing what it had not stored. They must
     /// hold the same.
     @Test(arguments: Effort.seeds(1..<26, quicklyEvery: 5))

@@ -1,4 +1,4 @@
-// The state machine answers recorded calls to a real 3.5.1 member, without a network, with the same bytes, codes and texts.
+// The state machine serves recorded calls to a real 3.5.1 member, without a network, with the same bytes, codes and texts.
 // `MiniServer` does what a server does around the state: checks, permissions, proposals, reads.
 
 import Foundation
@@ -32,7 +32,7 @@ struct Recording: Decodable {
 
 /// A member without a network.
 private final class MiniServer {
-    /// Thrown for methods that are not the state's business.
+    /// Thrown for methods that the state machine does not implement.
     struct NotHere: Error {}
 
     let world: TestWorld
@@ -40,7 +40,7 @@ private final class MiniServer {
 
     init(member: UInt64, cluster: UInt64) throws {
         var settings = TestWorld.settings(member: member, cluster: cluster)
-        // 3.5.1 grants on empty keys and inverted ranges; the recording goes on from there.
+        // 3.5.1 accepts grants on empty keys and inverted ranges, and the rest of the recording depends on that.
         settings.authRules = .before3530
         world = try TestWorld(settings: settings)
     }
@@ -190,7 +190,7 @@ private final class MiniServer {
         }
     }
 
-    /// Whom the metadata names; with authentication off nobody asks.
+    /// The identity that the metadata names. It is not checked while authentication is off.
     func identify(_ metadata: [[String]], tokens: [String: String], step: String) throws -> Identity {
         guard state.auth.isEnabled, let value = metadata.first?.last else { return .anonymous }
         let whose = step.hasPrefix("u1") ? "u1" : "root"
@@ -203,7 +203,7 @@ private final class MiniServer {
 }
 
 @Suite struct VectorReplayTests {
-    /// Where newer releases, and so we, answer otherwise than 3.5.1 did.
+    /// The steps where newer releases, and so Covey, respond differently from 3.5.1.
     private static let mended: [String: GRPCStatus] = [
         "notoken-compact": EtcdError.userEmpty, "notoken-grant": EtcdError.userEmpty, "notoken-ttl": EtcdError.userEmpty,
         "notoken-hashkv": EtcdError.userEmpty, "notoken-leases": EtcdError.userEmpty, "notoken-alarm": EtcdError.userEmpty,
@@ -233,7 +233,7 @@ private final class MiniServer {
     @Test(arguments: [
         ("kv", 52), ("txn", 39), ("compaction", 21), ("lease", 26), ("maintenance", 28), ("auth", 110),
     ])
-    func `recorded calls get the recorded answers`(name: String, atLeast: Int) throws {
+    func `recorded calls get the recorded responses`(name: String, atLeast: Int) throws {
         let recording = try Recording.load(name)
         let first = try #require(recording.steps.lazy.compactMap(\.response_hex).first { $0.hasPrefix("0a") })
         let header = try #require(try AuthEnableResponse(decoding: try Recorded.hex(first)).header)

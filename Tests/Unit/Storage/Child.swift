@@ -1,4 +1,4 @@
-// Runs a program and collects its output: the program that crash tests kill, and other tools.
+// Runs an executable and collects its output: the writer that crash tests kill, and other tools.
 
 import Glibc
 import TestSupport

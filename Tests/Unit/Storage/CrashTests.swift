@@ -28,14 +28,14 @@ import Testing
         var acknowledged: UInt64 = 0
         for round in 0..<crashes {
             if round % 100 == 99 {
-                // A new directory now and then, so that making one is crashed too.
+                // Start a new directory now and then, so that its creation is crashed too.
                 place = Workplace()
                 acknowledged = 0
             }
             var failpoint = ""
             var kill: Int?
             let target = CrashTests.places.randomElement(using: &random)!
-            // The first rounds of a directory meet the places few times.
+            // In the first rounds of a directory, each failpoint is reached only a few times.
             let hit = Int.random(in: 1...(random.chance(1, in: 2) ? 4 : 40), using: &random)
             switch Int.random(in: 0..<10, using: &random) {
             case 0...5: failpoint = "\(target)=exit@\(hit)"
@@ -60,7 +60,7 @@ import Testing
         #expect(last.status == 0, "\(last.errors)")
     }
 
-    @Test func `a full disk stops acknowledging and says so; with space again the member goes on`() throws {
+    @Test func `a full disk stops acknowledgements with an error, and the member recovers when space is freed`() throws {
         let place = Workplace()
         // A limit on the file size is a disk that is full for this process. The signal is ignored by the shell's child.
         let child = Child.run(

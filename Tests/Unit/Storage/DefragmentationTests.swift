@@ -173,7 +173,7 @@ import Testing
         #expect(StoreExamination.run(place("store")).revisions.map(\.keys) == [[bytes("k100400")]])
     }
 
-    @Test func `cancelling answers every request and removes the copy`() throws {
+    @Test func `cancelling completes every request and removes the copy`() throws {
         let store = try open(sliceBytes: 1)
         fill(store, records: 100_000, valueBytes: 1)
         let first = Request(store)

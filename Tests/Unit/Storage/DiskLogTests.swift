@@ -38,7 +38,7 @@ import WAL
         #expect(throws: LogError.self) { try DiskLog.open(place("none"), from: LogSnapshot()) }
     }
 
-    @Test func `entries, states and marks come back, over many segments, inline and in the background`() throws {
+    @Test func `entries, states and snapshot records are recovered across segments, synced inline and in the background`() throws {
         var random = SeededRandom(seed: 3)
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         var expected: [LogEntry] = []
@@ -91,9 +91,9 @@ import WAL
         #expect(log.segmentCount > 5)
     }
 
-    /// Blocks of the disk are not what records are made of: small ones share them, large ones take more than the log's buffer. Each
-    /// round goes on, past the page cache or through it, where the round before stopped.
-    @Test func `entries of every size come back, past the page cache and through it`() throws {
+    /// Records do not align with disk blocks: small ones share a block, and large ones exceed the log's buffer. Each round continues where
+    /// the previous one stopped, with or without the page cache.
+    @Test func `entries of every size are recovered, with and without the page cache`() throws {
         let seed = UInt64.random(in: 0...UInt64(UInt32.max))
         var random = SeededRandom(seed: seed)
         var options = LogOptions()
@@ -126,7 +126,7 @@ import WAL
     }
 
     @Test(arguments: [true, false])
-    func `behind the end of the log there is nothing, in segments made ahead and on the spot`(bypassesCache: Bool) throws {
+    func `only zeros follow the end of the log, whether or not the segment was preallocated`(bypassesCache: Bool) throws {
         var options = DiskLogTests.small
         options.bypassesCache = bypassesCache
         let log = try made(options)
@@ -142,7 +142,7 @@ import WAL
         #expect(Array(last[...ended].suffix(written.count)) == written)
     }
 
-    @Test func `what waited for one sync is told once`() throws {
+    @Test func `writes that share a sync are reported once`() throws {
         try DiskLog.create(place("wal"), identity: identity, DiskLogTests.small)
         let told = Mutex<[UInt64]>([])
         let goOn = Mutex(false)
@@ -162,7 +162,7 @@ import WAL
         #expect(told.withLock { $0 } == [1, 30])
     }
 
-    @Test func `released segments go, and the log opens from the mark`() throws {
+    @Test func `released segments are deleted, and the log opens from the snapshot record`() throws {
         let log = try made()
         for index in 1...300 {
             log.append(term: 1, index: LogIndex(index), kind: 0, data: DiskLogTests.data(LogIndex(index), 200))
@@ -191,7 +191,7 @@ import WAL
         #expect(log.bufferedBytes == 0)
     }
 
-    @Test func `a torn tail is cut, kept as a copy, and the log goes on`() throws {
+    @Test func `a torn tail is truncated, kept as a copy, and the log continues`() throws {
         do {
             let log = try made()
             for index in 1...5 {
@@ -218,9 +218,9 @@ import WAL
         #expect(recovered.repair == nil)
     }
 
-    /// Blocks that hold synced records are written again with what follows them, and a disk that loses power may have put any of
-    /// a write's sectors down: what was synced before is there all the same, and the log goes on.
-    @Test func `whatever part of the last write reached the disk, what was synced before it comes back`() throws {
+    /// Blocks that hold synced records are rewritten together with what follows them, and a disk that loses power may have written any
+    /// subset of the sectors. Everything synced before must survive, and the log must continue.
+    @Test func `synced data survives whichever part of the last write reached the disk`() throws {
         let seed = UInt64.random(in: 0...UInt64(UInt32.max))
         var random = SeededRandom(seed: seed)
         var options = LogOptions()
@@ -328,10 +328,10 @@ import WAL
         #expect(Disk.exists(snap.imagePath(40)) && !Disk.exists(snap.imagePath(30)))
     }
 
-    @Test func `a raised format is refused by who does not know it, with what to do, and never lowered`() throws {
+    @Test func `an older release refuses a raised format with advice, and a format is never lowered`() throws {
         let next = DataDirectory(place("data"), newest: 4)
         _ = try next.prepare()
-        #expect(try next.format() == DataDirectory.usualFormat, "an upgrade can be taken back until somebody says otherwise")
+        #expect(try next.format() == DataDirectory.usualFormat, "an upgrade can be undone until it is finalized")
         _ = try DataDirectory(place("data")).prepare()
         try next.raiseFormat(to: 4, by: "0.9.0")
         #expect(try next.format() == 4)
@@ -351,7 +351,7 @@ import WAL
         }
     }
 
-    @Test func `a data directory is made for this user, locked, and etcd's is refused`() throws {
+    @Test func `a data directory is created private and locked, and etcd's is refused`() throws {
         let directory = DataDirectory(place("a/b/data"))
         do {
             let lock = try directory.prepare()

@@ -4,7 +4,7 @@ import Testing
 
 // No other test of this process uses these failpoints.
 @Suite(.serialized) struct FailpointTests {
-    @Test func `an armed place fails at its time and then no more`() throws {
+    @Test func `an armed failpoint fails once, at the given hit`() throws {
         #expect(Failpoint.logRepair.hit() == .proceed)
         try Failpoint.arm("log.repair=error:ENOSPC@2")
         #expect(Failpoint.logRepair.hit() == .proceed)
@@ -13,7 +13,7 @@ import Testing
         Failpoint.disarmAll()
     }
 
-    @Test func `from a time on`() throws {
+    @Test func `a failpoint can fail from a given hit on`() throws {
         try Failpoint.arm("log.repair=short:7@2+;log.repair=delay:0")
         #expect(
             (0..<4).map { _ in Failpoint.logRepair.hit() } == [
@@ -27,7 +27,7 @@ import Testing
         "nowhere=exit", "log.write", "log.write=error:EPERM", "log.write=exit@0", "log.write=short:x",
         "log.write=exit@x+",
     ])
-    func `text that is none of the forms is refused by its part`(text: String) {
+    func `an invalid specification is refused, naming the bad part`(text: String) {
         #expect(throws: FailpointSyntax(part: text)) { try Failpoint.arm("log.repair=delay:0;" + text) }
         #expect(Failpoint.logRepair.hit() == .proceed)
     }

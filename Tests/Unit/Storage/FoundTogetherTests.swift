@@ -1,4 +1,4 @@
-// Records that are looked up together are those that are looked up one by one, wherever they are in the tree.
+// Batched lookups return the same records as single lookups, wherever the records are in the tree.
 
 import MVCC
 import Primitives
@@ -12,7 +12,7 @@ import Testing
 
     /// From a tree of one page to one of four levels. Deletions leave pages of all kinds, and some values have pages of their own.
     @Test(arguments: [(1, 3), (30, 200), (3_000, 900), (20_000, 40), (Effort.count(400_000, quickly: 50_000), 10)])
-    func `neighbours, others and missing ones`(_ count: Int, _ valueBytes: Int) throws {
+    func `adjacent, scattered and missing records`(_ count: Int, _ valueBytes: Int) throws {
         let seed = try #require(UInt64(RealTools.seed))
         var random = SeededRandom(seed: seed)
         try LMDBStore.create(place("store"))
@@ -30,7 +30,7 @@ import Testing
         store.waitUntilCommitted()
 
         for _ in 0..<200 {
-            // Some behind the last one, and runs of neighbours between others.
+            // Include keys past the last one, and runs of adjacent keys among scattered ones.
             var (keys, i): ([UInt8], Int) = ([], 0)
             var wanted: [[UInt8]] = []
             for _ in 0..<Int.random(in: 0...100, using: &random) {
@@ -49,7 +49,7 @@ import Testing
         try comparePages(store, from: key(count / 3))
     }
 
-    /// LMDB looks up what the finder misses, so a finder that loses its way would only be slow.
+    /// LMDB looks up what the finder misses, so a broken finder would otherwise only be slow.
     @Test func `the finder itself finds every record of a deep tree`() throws {
         let count = 50_000
         try LMDBStore.create(place("store"))
@@ -74,7 +74,7 @@ import Testing
         #expect(right == count)
     }
 
-    /// A long walk has the system read ahead the very pages that it will come to.
+    /// A long scan prefetches exactly the pages that it will reach.
     private func comparePages(_ store: LMDBStore, from: [UInt8]) throws {
         let reader = try store.environment.acquireReader()
         defer { store.environment.release(reader) }

@@ -1,4 +1,4 @@
-// The file in which a member saves its index: it is good for one store, and for as long as everybody who writes there keeps it.
+// The saved index file is valid for one store, and only as long as every writer of that store maintains it.
 
 import Glibc
 import LMDB
@@ -27,7 +27,7 @@ import Testing
         keys.batchCommitted(store.committedBatch)
     }
 
-    /// Leaves a store with so many keys and its index, and returns its hash.
+    /// Creates a store with `count` keys and a saved index, and returns its hash.
     private func left(_ name: String, _ count: Int) throws -> StoreHash {
         try LMDBStore.create(place(name))
         let store = try LMDBStore.open(place(name))
@@ -54,7 +54,7 @@ import Testing
         return try keys.hash(0)
     }
 
-    @Test func `it is good for any number of starts, whatever is written`() throws {
+    @Test func `a saved index stays valid across restarts and writes`() throws {
         var hash = try left("store", 100)
         for round in 0..<6 {
             hash = try goneOn("store", hash) { store, keys in
@@ -65,7 +65,7 @@ import Testing
                 _ = keys.endWrite()
                 commit(store, keys)
                 guard round % 2 == 1 else { return }
-                // After it the store alone does not tell of the deletions.
+                // After the compaction, the store's revisions no longer show the deletions.
                 try keys.compact(keys.currentRevision)
                 while !keys.compactionStep(budget: 20) { commit(store, keys) }
                 commit(store, keys)
@@ -73,7 +73,7 @@ import Testing
         }
         hash = try goneOn("store", hash) { _, _ in }
         #expect(StoreExamination.run(place("store")).isGood)
-        // One that has read everything agrees.
+        // A start that reads all revisions agrees.
         #expect(unlink(place("store/index")) == 0)
         let store = try LMDBStore.open(place("store"))
         let keys = try KeyValueStore(store)
@@ -81,7 +81,7 @@ import Testing
         keys.endTurn()
     }
 
-    @Test func `it can be written while the store goes on`() throws {
+    @Test func `an index can be saved while the store is written`() throws {
         var hash = try left("store", 100)
         hash = try goneOn("store", hash) { store, keys in
             let file = try store.beginIndex()
@@ -102,11 +102,11 @@ import Testing
         _ = try goneOn("store", hash) { _, _ in }
     }
 
-    @Test(arguments: [false, true]) func `who writes without keeping it makes it useless`(usesIt: Bool) throws {
+    @Test(arguments: [false, true]) func `a write that does not maintain the saved index invalidates it`(usesIt: Bool) throws {
         _ = try left("store", 100)
         #expect(link(place("store/index"), place("kept")) == 0)
         if usesIt {
-            // So small an index is good for one start.
+            // Such a small index is used for one start only.
             let store = try LMDBStore.open(place("store"))
             let keys = try KeyValueStore(store)
             #expect(!keys.hasReadAll)
@@ -123,7 +123,7 @@ import Testing
         #expect(try !hasIndex("store"))
     }
 
-    @Test func `another store's and a damaged one are not taken`() throws {
+    @Test func `another store's index and a damaged one are rejected`() throws {
         let hash = try left("store", 100)
         _ = try left("other", 100)
         let file = place("store/index")

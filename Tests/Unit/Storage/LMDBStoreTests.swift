@@ -88,7 +88,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [2, 200]) func `a store is read in pieces, a large one ahead of who takes them`(kilobytes: Int) throws {
+    @Test(arguments: [2, 200]) func `a store is read in chunks, with read-ahead if it is large`(kilobytes: Int) throws {
         let store = try made()
         var batch = StoreBatch(number: 1)
         for i in 0..<20 {
@@ -106,7 +106,7 @@ import Testing
             return true
         }
         #expect(seen == Array(0..<2000))
-        // Who wants no more is not kept waiting, however much there is to read.
+        // A caller that stops early does not wait for the rest to be read.
         var pieces = 0
         store.read(Hundreds(), waiting: { waits += 1 }) { piece in
             pieces += 1
@@ -141,7 +141,7 @@ import Testing
         #expect(inner == [10, 10, 10])
     }
 
-    @Test func `keys longer than LMDB takes keep their order`() throws {
+    @Test func `keys longer than LMDB's limit keep their order`() throws {
         let store = try made()
         var random = SeededRandom(seed: 42)
         var model: [[UInt8]: [UInt8]] = [:]
@@ -194,7 +194,7 @@ import Testing
         #expect(!store.isBacklogged)
     }
 
-    @Test func `the map grows, under a reader that comes and goes`() throws {
+    @Test func `the map grows despite an intermittent reader`() throws {
         var options = StoreOptions()
         options.mapBytes = 1 << 20
         let store = try made(options)
@@ -212,7 +212,7 @@ import Testing
         #expect(store.allocatedBytes > 12_000_000)
     }
 
-    @Test func `files that are no store of ours are refused and left alone`() throws {
+    @Test func `files that are not Covey stores are refused and left unchanged`() throws {
         mkdir(place("store"), 0o700)
         let file = place("store/data.mdb")
         #expect(throws: StoreError.missing(path: file)) { try LMDBStore.open(place("store")) }
@@ -224,7 +224,7 @@ import Testing
         #expect(try read(file) == garbage)
     }
 
-    @Test func `a store cut short is refused`() throws {
+    @Test func `a truncated store is refused`() throws {
         do {
             let store = try made()
             var batch = StoreBatch(number: 1)

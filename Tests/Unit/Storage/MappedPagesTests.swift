@@ -14,7 +14,7 @@ import Testing
         return try #require(line.split(separator: " ").dropFirst().first.flatMap { Int($0) })
     }
 
-    @Test func `pages of a file that is only read are let go of, and hold the same when they are looked at again`() throws {
+    @Test func `pages of a read-only mapping are released, and read back unchanged`() throws {
         let size = 4 << 20
         let place = Workplace()
         let path = place("file")
@@ -51,7 +51,7 @@ import Testing
         #expect(try Self.resident(at: read) == size >> 10)
     }
 
-    @Test func `memory of this process is told`() throws {
+    @Test func `the memory of this process is reported`() throws {
         let virtual = try #require(OwnProcess.bytes(.virtual))
         let resident = try #require(OwnProcess.bytes(.resident))
         let files = try #require(OwnProcess.bytes(.files))

@@ -1,5 +1,4 @@
-// Other programs may use up any resource at any moment. The log can still begin its next segment, because it has reserved what that
-// needs.
+// Other processes may use up any resource at any moment. The log can still begin its next segment, because it has reserved what that needs.
 
 import Formats
 import Glibc
@@ -32,20 +31,20 @@ import WAL
             while log.segmentCount < wanted { try write() }
         }
 
-        /// Files that no segment has become yet, with their sizes.
+        /// The preallocated files that have not become segments yet, with their sizes.
         var ahead: [Int] {
             get throws {
                 try Disk.names(in: place("wal")).filter { $0.hasSuffix(".tmp") }.map { try Disk.size(place("wal/" + $0)) }
             }
         }
 
-        /// Whether all that was synced comes back.
+        /// Whether everything that was synced is recovered.
         var isWhole: Bool {
             get throws { try DiskLog.read(place("wal"), from: LogSnapshot()).entries.map(\.index) == Array(1...last) }
         }
     }
 
-    @Test func `without a free descriptor the log goes on from segment to segment`() async {
+    @Test func `the log switches segments without a free descriptor`() async {
         await #expect(processExitsWith: .success) {
             let writer = try Writer()
             var limit = rlimit()
@@ -62,7 +61,7 @@ import WAL
         }
     }
 
-    @Test func `a disk that is full from half a segment on ends the log one segment later`() async {
+    @Test func `a disk that fills up after half a segment stops the log one segment later`() async {
         await #expect(processExitsWith: .success) {
             let writer = try Writer()
             while writer.log.writtenBytes <= DiskLogTests.small.segmentBytes / 2 { try writer.write() }
@@ -77,7 +76,7 @@ import WAL
         }
     }
 
-    @Test func `what a former process had made ahead is not used`() throws {
+    @Test func `a segment preallocated by an earlier process is not used`() throws {
         let writer = try Writer()
         try write([1, 2, 3], writer.place("wal/0.tmp"))
         try write([4, 5, 6], writer.place("wal/cut.tmp"))

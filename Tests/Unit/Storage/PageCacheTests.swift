@@ -17,7 +17,7 @@ import WAL
         return PageCache.keptPages(descriptor)
     }
 
-    @Test func `copies of a file are dropped, written or not, and the file is the same`() throws {
+    @Test func `a file's cached pages are evicted, dirty or not, and its content is unchanged`() throws {
         let path = place("file")
         let bytes = [UInt8]((0..<1_000_003).map { UInt8(truncatingIfNeeded: $0 &* 31) })
         let descriptor = open(path, O_RDWR | O_CREAT, 0o600)
@@ -25,13 +25,13 @@ import WAL
         close(descriptor)
         #expect(keptPages(path) == 245)
         #expect(try PageCache.forget(path) == 0)
-        // A file system in memory keeps all of it: it has nothing else.
+        // An in-memory file system cannot evict anything.
         let kept = keptPages(path)
         #expect(kept == 0 || kept == 245)
         #expect(try Disk.read(path) == bytes)
     }
 
-    @Test func `only who left in order, since this boot and in this very folder, is believed`() throws {
+    @Test func `a clean shutdown counts only for the same boot and the same directory`() throws {
         let directory = DataDirectory(place("data"))
         #expect(try !directory.prepare().wasLeftInOrder)
         #expect(try !directory.prepare().wasLeftInOrder, "the one before was killed")
@@ -50,7 +50,7 @@ import WAL
         #expect(try !copy.prepare().wasLeftInOrder)
     }
 
-    @Test func `pages that an old reader keeps from being used again are counted`() throws {
+    @Test func `pages pinned by an old reader are counted`() throws {
         try LMDBStore.create(place("store"))
         let store = try LMDBStore.open(place("store"))
         func overwrite(_ rounds: ClosedRange<UInt64>) {

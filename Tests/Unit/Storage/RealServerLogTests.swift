@@ -9,7 +9,7 @@ import WAL
 
 @Suite struct RealServerLogTests {
     @Test(.enabled(if: RealTools.required(RealTools.etcd35), "needs etcd 3.5.1"))
-    func `a real server goes on from a log that we continued, over several segments`() throws {
+    func `a real server starts from a log that we continued over several segments`() throws {
         let place = Workplace()
         let tools = try #require(RealTools.etcd35)
         for folder in ["data", "data/member", "data/member/snap", "data/member/wal"] { mkdir(place(folder), 0o700) }

@@ -57,7 +57,7 @@ import Testing
         return (try LMDBStore.open(place("store")), hash.value)
     }
 
-    /// Streams the snapshot into a file, in pieces as they go over the wire.
+    /// Streams the snapshot into a file, in chunks as they go over the wire.
     func save(_ store: LMDBStore, _ name: String) throws {
         let image = try store.snapshot()
         let file = try #require(fopen(place(name), "w"))

@@ -1,4 +1,4 @@
-// Damage in a store's file: single bits turned over, at random places.
+// Damage in a store's file: single bits flipped at random positions.
 
 import Glibc
 import LMDB
@@ -45,7 +45,7 @@ import WAL
         return (records, store.damage)
     }
 
-    /// Turns a bit of the file over, or back.
+    /// Flips one bit of the file.
     private func flip(_ at: Int, _ bit: UInt8) throws {
         let descriptor = open(file, O_RDWR)
         defer { close(descriptor) }
@@ -60,7 +60,7 @@ import WAL
         return content.indices.dropLast(part.count).first { content[$0] == part[0] && content[$0..<$0 + part.count].elementsEqual(part) }
     }
 
-    @Test func `a store that nobody has damaged is good, with checksums and without`() throws {
+    @Test func `an undamaged store passes, with and without checksums`() throws {
         for sums in [true, false] {
             var random = SeededRandom(seed: 1)
             try fill(&random, sums: sums)
@@ -74,7 +74,7 @@ import WAL
         }
     }
 
-    @Test func `each flipped bit is harmless, or it is found`() throws {
+    @Test func `each flipped bit is harmless or detected`() throws {
         let seed = try #require(UInt64(RealTools.seed))
         var random = SeededRandom(seed: seed)
         try fill(&random)
@@ -90,7 +90,7 @@ import WAL
                 found += 1
                 continue
             }
-            // Only then does LMDB get to see it.
+            // LMDB opens the file only if the examination found no damage.
             let now = try content()
             #expect(now.records == good && now.damage.isEmpty, "seed \(seed), byte \(at) is damaged, and nothing was found")
         }
@@ -98,7 +98,7 @@ import WAL
         #expect(found > 0)
     }
 
-    @Test func `a damaged revision is told by reads, and mended with the one of another store`() throws {
+    @Test func `a damaged revision is reported by reads, and repaired from another store`() throws {
         var random = SeededRandom(seed: 7)
         try fill(&random)
         let good = try content().records
@@ -115,6 +115,6 @@ import WAL
         #expect(!gap.isMended(by: try #require(other)), "more than was asked for")
         let store = try LMDBStore.open(place("store"))
         #expect(try store.revisions(from: gap.range.from, to: gap.range.to, bytesMax: 1 << 20) == nil, "its own is no help")
-        #expect(store.damage.isEmpty, "and that is not told as news")
+        #expect(store.damage.isEmpty, "and that is not reported as new damage")
     }
 }

@@ -1,4 +1,4 @@
-// A test's own folder, which is deleted after the test.
+// A test's own directory, which is deleted after the test.
 
 import Glibc
 import MVCC

@@ -1,4 +1,4 @@
-// The header of every answer: the member that answered, and its revision and term. The part that never changes is encoded only
+// The header of every response: the member that responded, and its revision and term. The part that never changes is encoded only
 // once.
 
 import Primitives
@@ -42,7 +42,7 @@ package struct AnswerHeader: Sendable {
     }
 }
 
-/// Appends protobuf fields with one-byte tags, front to back, for answers that are assembled from stored bytes.
+/// Appends protobuf fields with one-byte tags, front to back, for responses that are assembled from stored bytes.
 enum FieldBytes {
     @inline(__always)
     static func varint(_ value: UInt64, _ bytes: inout Bytes) {

@@ -25,7 +25,7 @@ package struct Applied: Equatable {
         case alarmsChanged
         /// Permissions may have changed, so long-running requests must be checked again.
         case permissionsChanged
-        /// A lease has ended, so keep-alive calls that wait for that can be answered.
+        /// A lease has ended, so keep-alive calls that wait for that can be served.
         case leaseRevoked(LeaseID)
         case clusterVersionChanged(ClusterVersion, from: ClusterVersion?)
         /// The member must stop, because it would become different from the others.
@@ -51,8 +51,8 @@ package struct Applied: Equatable {
     package var hasFailed: Bool { if case .failed = outcome { true } else { false } }
 }
 
-/// A committed entry that this member cannot apply. This is a fact about the cluster, not a bug in the program. The member changes
-/// nothing, and stops with the reason.
+/// A committed entry that this member cannot apply. This is a condition of the cluster, not a bug in Covey. The member changes nothing, and
+/// stops with the reason.
 package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     case undecodableEntry(index: LogIndex)
     case unknownRequest(index: LogIndex)
@@ -60,9 +60,9 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     case clusterVersionAboveOwn(cluster: ClusterVersion, own: ClusterVersion)
     case termBehindStore(index: LogIndex, term: Term, storeTerm: Term)
 
-    /// The same entry will come again at the next start.
+    /// Restarting does not help, because the same entry is applied again.
     private static let remedy =
-        "Start the member with a newer release that can, or remove it from the cluster and add it again with an empty data directory."
+        "Start the member with a newer release, or remove it from the cluster and add it again with an empty data directory."
 
     package var description: String {
         switch self {
@@ -72,12 +72,12 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
             "committed entry \(index) holds a request that no release of etcd up to \(Level.newest) has, and nothing after it is applied. "
                 + HaltReason.remedy
         case .badMembershipChange(let index):
-            "committed entry \(index) is a change of members that does not name a member, and nothing after it is applied. "
+            "committed entry \(index) is a membership change without a valid member, and nothing after it is applied. "
                 + HaltReason.remedy
         case .clusterVersionAboveOwn(let cluster, let own):
             "invalid downgrade; server version is lower than determined cluster version: the cluster is at \(cluster.short), this "
                 + "member at \(own.short). Start it with --api-level=\(cluster.short) or higher, with a newer release if it has no such "
-                + "level, or lower the cluster first, with `downgrade enable`."
+                + "version, or downgrade the cluster first, with `downgrade enable`."
         case .termBehindStore(let index, let term, let storeTerm):
             "committed entry \(index) has term \(term), but the store claims term \(storeTerm): the store is damaged or belongs to "
                 + "another log. Replace the member from a healthy one, or restore a backup."
@@ -85,8 +85,8 @@ package enum HaltReason: Error, Equatable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The outcome of a membership entry. Raft must be told in any case, even about a refused change, with `node` and `kind` as given
-/// here; otherwise it accepts no further change.
+/// The outcome of a membership entry. The caller must always pass `node` and `kind` to Raft, even for a refused change; otherwise Raft
+/// accepts no further change.
 package struct AppliedMembershipChange {
     package var requestID: UInt64
     /// The kind on the wire: 0 adds a voter, 1 removes, 2 updates, 3 adds a learner.

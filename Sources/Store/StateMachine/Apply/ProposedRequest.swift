@@ -1,8 +1,8 @@
 // Requests that are safe to propose. Every member has to apply every entry of the log, so an entry that a member cannot read stops
 // that member, and soon all of them. Bytes are therefore never proposed as a client sent them, but only as
 //
-//     a message     that was decoded, and is encoded anew for the log: whatever it held beside its fields is gone;
-//     a view        whose checks have read every byte: the way of puts and transactions, which copies them once.
+//     a message     that was decoded and re-encoded for the log, which drops unknown fields;
+//     a view        whose checks have read every byte. Puts and transactions use this, and are copied only once.
 //
 // Proposals forwarded by other members must pass `StateMachine.canApply` at the leader.
 
@@ -115,7 +115,7 @@ package struct CheckedTxn: ~Escapable {
     package let facts: TxnFacts
     package let checked: CheckedRequest
 
-    /// Nil when the message contains more than the fields of a transaction. It must then be encoded anew and checked again, because
+    /// Nil when the message contains more than the fields of a transaction. It must then be encoded again and checked again, because
     /// the remainder may mean something else.
     @_lifetime(copy message)
     package init?(_ message: RawSpan, operationsMax: Int) throws(GRPCStatus) {

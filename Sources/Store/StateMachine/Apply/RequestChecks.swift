@@ -44,7 +44,7 @@ package enum RequestChecks {
 }
 
 extension AlarmRequest {
-    /// Whether the request asks for alarms, or changes one of a known type.
+    /// Whether the request lists alarms, or changes one of a known type.
     package var isMeaningful: Bool {
         switch action {
         case .get: true

@@ -1,5 +1,5 @@
-// Checks whether an entry can be applied before it is written to the log. Followers forward proposals to the leader, and nobody
-// knows which program checked them. Once an entry is committed it is too late.
+// Checks whether an entry can be applied before it is written to the log. Followers forward proposals to the leader, which cannot know
+// which implementation checked them. Once an entry is committed it is too late.
 
 import Compatibility
 import GRPC

@@ -1,5 +1,5 @@
-// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's second-version
-// API, which members of 3.4 and 3.5 use for the same facts (docs/spec/apply.md#facts-about-the-cluster).
+// Applies alarms, published attributes, the cluster version and downgrades. It also applies two requests of etcd's v2 API, which members of
+// 3.4 and 3.5 use for the same purposes (docs/spec/apply.md#facts-about-the-cluster).
 
 import Compatibility
 import GRPC
@@ -53,7 +53,7 @@ extension StateMachine {
         membership.setDowngrade(Membership.Downgrade(isEnabled: request.enabled, target: target), into: &kv.batch)
     }
 
-    // MARK: second-version requests
+    // MARK: v2 requests
 
     /// Applies an entry in the old form, either alone, as members write it, or wrapped in an InternalRaftRequest.
     func applyLegacy(_ data: RawSpan, index: LogIndex) -> Applied {

@@ -70,7 +70,7 @@ extension StateMachine {
             case RequestKind.deleteRange:
                 try applyDeleteRange(try DeleteRangeRequestView(decoding: body), identity, isAwaited, &output)
             case RequestKind.range:
-                // A read in the log is only done when somebody waits for the answer.
+                // A read in the log is only done when a client waits for the response.
                 if isAwaited { try range(try RangeRequestView(decoding: body), identity, into: &output) }
             case RequestKind.compaction:
                 return try applyCompaction(try CompactionRequest(decoding: body), isAwaited, &output)
@@ -106,12 +106,12 @@ extension StateMachine {
         return .none
     }
 
-    /// Appends an answer that consists only of a header.
+    /// Appends a response that consists only of a header.
     func answer(_ isAwaited: Bool, _ output: inout Bytes) {
         if isAwaited { header.append(revision: kv.currentRevision, term: raftTerm, to: &output) }
     }
 
-    /// Appends the header of an answer as its field 1. `revision`: nil for the current one.
+    /// Appends the header of a response as its field 1. `revision`: nil for the current one.
     package func appendHeader(revision: Int64? = nil, to output: inout Bytes) {
         header.append(revision: revision ?? kv.currentRevision, term: raftTerm, to: &output)
     }

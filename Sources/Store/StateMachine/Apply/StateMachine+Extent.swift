@@ -1,18 +1,18 @@
-// Tells before an entry is applied how many keys it deletes, compares, or counts for a new quota. These are the only ways in which a
-// small entry can be much work. The member applies entries with very many in slices (`Member+LongEntry`).
+// Estimates, before an entry is applied, how many keys it deletes, compares, or counts for a new quota. These are the only ways in which a
+// small entry can cause much work. The member applies expensive entries incrementally (`LongEntry`).
 
 import MVCC
 import Primitives
 import Protobuf
 
-/// What is read of each entry before it is applied.
+/// The summary of an entry that is decoded before the entry is applied.
 package struct LoggedRequest {
     package let id: UInt64
     package let kind: UInt32
-    /// False for those of which `keysVisited` need not be asked, such as nearly all puts.
+    /// False if the entry is certainly cheap, like nearly all puts, so that `keysVisited` need not be called.
     package let mayVisitMany: Bool
 
-    /// Nil for an entry that is no request in today's form.
+    /// Nil for an empty or undecodable entry.
     package init?(in data: Bytes) {
         guard !data.isEmpty, let entry = try? InternalRaftRequestView(decoding: data.rawSpan) else { return nil }
         (id, kind) = (entry.requestID, entry.kindField)
@@ -26,8 +26,8 @@ package struct LoggedRequest {
 }
 
 extension StateMachine {
-    /// Costs a few look-ups in the index for each range, and nothing for entries without one. It is an estimate: of a transaction both
-    /// branches are counted, as of now.
+    /// Estimates the number of keys that applying an entry visits. Both branches of a transaction are counted, against the current state.
+    /// Costs a few index lookups per range, and nothing for entries without one.
     package func keysVisited(by data: RawSpan) -> Int {
         guard let entry = try? InternalRaftRequestView(decoding: data) else { return 0 }
         switch entry.kindField {
@@ -43,7 +43,7 @@ extension StateMachine {
     /// The same for a transaction that is not in the log.
     package func keysVisited(byTxn txn: RawSpan) -> Int { visited(byTxn: txn, depth: 1) }
 
-    /// How many keys a range has to look at, as of now.
+    /// The number of keys that a range must visit in the current state.
     package func keysVisited(byRange request: RawSpan) -> Int {
         guard let range = try? RangeRequestView(decoding: request), !range.rangeEnd.isEmpty else { return 0 }
         let (count, options) = (kv.count(from: range.key, to: range.rangeEnd), RangeOptions(range))

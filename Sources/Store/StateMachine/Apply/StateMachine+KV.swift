@@ -1,4 +1,4 @@
-// Applies requests about keys: range, put, delete, transactions and compaction. Answers are written straight into the output: first
+// Applies requests about keys: range, put, delete, transactions and compaction. Responses are written straight into the output: first
 // the header with the revision that the change will have, then pairs copied from the store.
 
 import Compatibility
@@ -8,8 +8,8 @@ import Primitives
 import Protobuf
 
 extension StateMachine {
-    /// Answers a read from the applied state. The caller must have waited until that is recent enough. An answer heavier than
-    /// `weightMax` is cut, and the returned value produces the rest.
+    /// Serves a read from the applied state. The caller must have waited until that is recent enough. A response heavier than `weightMax`
+    /// is cut off, and the returned cursor produces the remainder.
     @discardableResult
     package func range(
         _ request: borrowing RangeRequestView, _ identity: Identity, weightMax: Int = .max, into output: inout Bytes
@@ -127,7 +127,7 @@ extension StateMachine {
         }
     }
 
-    /// Answers a transaction that contains only ranges (`TxnFacts.isReadOnly`) from the applied state.
+    /// Serves a transaction that contains only ranges (`TxnFacts.isReadOnly`) from the applied state.
     /// `weightMax`: as in `range`.
     @discardableResult
     package func readOnlyTxn(
@@ -139,9 +139,9 @@ extension StateMachine {
         }
     }
 
-    /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the
-    /// branch that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read
-    /// and ask again before refusing it.
+    /// Lets a proposer check a transaction that was accepted by `TxnRules.check`: all permissions, and whether the ranges in the branch
+    /// that would run now can be read. A future revision may only be unknown to this member, so wait for a linearizable read and check
+    /// again before refusing it.
     package func checkTxnProposal(_ request: RawSpan, _ identity: Identity, _ facts: TxnFacts, compares: SettledCompares? = nil)
         throws(GRPCStatus)
     {
@@ -177,10 +177,10 @@ extension StateMachine {
         return .compactionScheduled
     }
 
-    /// Updates the leases of the keys that the present transaction has changed.
+    /// Updates the leases of the keys that the current transaction has changed.
     func attachLeases() {
         for change in kv.changes {
-            // Also for those that need nothing: to pass half a million takes ten milliseconds.
+            // Yield even for changes without a lease: iterating over half a million takes 10 ms.
             kv.breather.step()
             guard change.lease != 0 || lessor.hasKeys else { continue }
             kv.withChange(change) { key, _ in lessor.setLease(of: key, to: LeaseID(change.lease)) }

@@ -1,7 +1,7 @@
 // The replicated state of a member. It changes only by applying committed entries in order.
 //
 //     entry  ->  apply  ->  keys (MVCC), leases, users, alarms, members      all into one batch
-//                       ->  Applied: the answer for the client that waits, and what the member must do
+//                       ->  Applied: the response for the client that waits, and what the member must do
 //
 // Members that apply the same entries hold the same state, identical to the byte where it is hashed. An outcome may therefore
 // depend only on the state, the entry and its index: not on time, on waiting clients, or on free disk space. (Lease deadlines and
@@ -10,7 +10,7 @@
 // The index and term of the last applied entry are stored in the same batch as its changes (`takeBatch`), so a crash can neither
 // lose nor repeat an entry. The member's thread owns the state machine.
 //
-// Cost of a put: the borrowed view of the entry, a few comparisons, KeyValueStore.put, some thirty bytes of answer.
+// Cost of a put: the borrowed view of the entry, a few comparisons, KeyValueStore.put, some thirty bytes of response.
 
 import Compatibility
 import GRPC
@@ -47,11 +47,11 @@ package final class StateMachine {
     package private(set) var appliedIndex: LogIndex
     package private(set) var appliedTerm: Term
 
-    /// The member sets this once a turn: the time for leases and tokens, and raft's term for headers.
+    /// The member sets these once per loop iteration: the time for leases and tokens, and Raft's term for headers.
     package var clock = ApplyClock()
     package var raftTerm: Term = 0
 
-    /// The answer of an entry is cut at this weight. Who lowers it must take `answerRest` after each entry that is awaited.
+    /// The response of an entry is cut off at this weight. A caller that lowers it must take `answerRest` after each awaited entry.
     package var answerWeightMax = Int.max
     package var answerRest: AnswerRest?
 
@@ -129,7 +129,7 @@ package final class StateMachine {
     /// Saves what the next start would otherwise read from all revisions. Everything must be committed.
     package func saveIndex(to file: any SavedIndexWriter) { kv.save(lessor.keysWithLeases, to: file) }
 
-    /// The same for a member that serves, a few keys at a time.
+    /// Saves the index of a running member, a few keys at a time.
     package func saveIndex(_ walk: inout IndexWalk, keysMost: Int) {
         let hasLeases = lessor.hasKeys
         kv.save(&walk, keysMost: keysMost) { hasLeases ? lessor.lease(of: Bytes($0)).rawValue : 0 }
@@ -217,7 +217,7 @@ package final class StateMachine {
         hasUnsavedIndex = true
     }
 
-    /// Applies a membership entry. Raft must be told about the result.
+    /// Applies a membership entry. The caller must pass the result to Raft.
     package func applyMembershipChange(index: LogIndex, term: Term, data: RawSpan) -> AppliedMembershipChange {
         if let reason = check(index, term) {
             return AppliedMembershipChange(requestID: 0, kind: 0, node: .none, change: nil, failure: nil, halt: reason, removesSelf: false)

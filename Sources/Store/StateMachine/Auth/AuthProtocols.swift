@@ -1,4 +1,4 @@
-// The services that authentication needs from the System modules: password hashes and signed tokens.
+// The services that authentication needs from the Crypto module: password hashes and signed tokens.
 
 import Primitives
 

@@ -2,7 +2,7 @@
 //
 // All of this is replicated: it changes only when a log entry is applied, with the same checks in the same order on every member,
 // and each change raises the auth revision. A proposal carries the revision at which it was checked, and is refused when that is
-// out of date. A request that was under way therefore cannot use a permission that has been taken away. The revision must be equal
+// out of date. A request that was in progress therefore cannot use a permission that has been taken away. The revision must be equal
 // on all members at every index; if one member refused a change that another accepted, their states would differ for good.
 //
 // Checks are cheap: a user's permissions are merged into two interval sets on first use, and kept until a change. One thread owns
@@ -125,9 +125,9 @@ package final class AuthStore {
         return access == .read ? permissions(of: user).read : permissions(of: user).write
     }
 
-    /// The keys that `check` lets somebody read while authentication is on; nil when it does not know them as a user.
+    /// The keys that `check` lets this identity read while authentication is on; nil if it is not a valid user.
     package func readableKeys(_ identity: Identity) -> KeyIntervalSet? {
-        // Who needs the reason asks `check`.
+        // `check` reports the reason.
         guard let user = try? validUser(identity) else { return nil }
         if user.isRoot { return KeyIntervalSet([KeyInterval(key: [0], rangeEnd: [0])]) }
         return permissions(of: user).read

@@ -73,7 +73,7 @@ package struct KeyIntervalSet: Sendable {
         return isOneKey || rangeEnd.compare(end.rawSpan) <= 0
     }
 
-    /// The one that contains this key.
+    /// The interval that contains `key`.
     func interval(around key: RawSpan) -> KeyInterval? {
         let before = intervals.prefixCount { interval in
             let start = interval.start

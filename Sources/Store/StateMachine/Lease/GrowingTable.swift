@@ -1,6 +1,6 @@
-// A dictionary that grows a little at a time. An ordinary one moves all its entries when it is full: with half a million keys that is a
-// third of a second, for which one unlucky request would hold the member. This one consists of small dictionaries, and splits one of them
-// for every few hundred keys that are added (linear hashing).
+// A dictionary that grows incrementally (linear hashing). An ordinary one rehashes all entries when it is full, which with half a million
+// keys would block the member for a third of a second. This one consists of small dictionaries, and splits one of them for every few
+// hundred keys that are added.
 //
 //     parts 0 1 2       a key is in part hash % 4, or hash % 2 while there is no such part yet; part 3 will be split off part 1
 

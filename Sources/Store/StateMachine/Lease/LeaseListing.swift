@@ -1,5 +1,5 @@
-// All leases as they were at one moment. It shares its memory with the lessor, so it costs next to nothing to make, and any thread may do
-// the work of going through it.
+// A snapshot of all leases. It shares its memory with the lessor (copy-on-write), so it is cheap to create, and any thread may iterate over
+// it.
 
 import GRPC
 import Primitives
@@ -8,14 +8,14 @@ package struct LeaseListing: Sendable {
     let records: PagedList<Lessor.Record>
     let leadership: Leadership?
 
-    /// Sorted by remaining time on the leader, and by id on other members, where no lease has an end.
+    /// Sorted by remaining time on the leader, and by ID on other members, where leases have no deadline.
     package var ids: [LeaseID] {
         records.compactMap { $0.isLive ? (leadership?.deadline(of: $0) ?? .distantFuture, $0.id) : nil }.sorted { $0 < $1 }.map {
             LeaseID($0.1)
         }
     }
 
-    /// To list leases reveals that they exist, so the caller must be allowed to read the keys of all of them. `readable`: nil for all.
+    /// Listing leases reveals that they exist, so the caller must be allowed to read the keys of all of them. `readable`: nil for all keys.
     package func ids(forReaderOf readable: KeyIntervalSet?) throws(GRPCStatus) -> [LeaseID] {
         if let readable, !records.allSatisfy({ $0.keys.areAll(in: readable) }) { throw EtcdError.permissionDenied }
         return ids

@@ -1,17 +1,17 @@
-// How a new leader takes over the leases. Each starts again, and those that would end together are spread out, for which they have to be
-// in the order of their ends. With a million leases that takes longer than an election timeout, so it is done in slices:
+// How a new leader takes over the leases. Each TTL restarts, and leases that would expire together are spread out, which requires sorting
+// them by deadline. With a million leases that takes longer than an election timeout, so it is done in slices:
 //
 //     promote | list, list, ... into a heap | take the earliest, give it its deadline, ... | finished
 //
-// Until a lease has had its turn it does not expire, and its time is counted from the promotion (`Leadership`). Spreading only ever adds
-// to that, so no client is told of more time than it gets.
+// A lease does not expire until it has been scheduled, and its TTL counts from the promotion (`Leadership`). Spreading only extends a
+// deadline, so a lease never expires earlier than reported to a client.
 
 import Primitives
 
-/// A time during which this member leads. Deadlines from earlier ones are void without anybody having to erase them.
+/// One period of this member's leadership. Deadlines from earlier periods are invalid, so they need not be erased.
 struct Leadership: Sendable {
     let number: UInt32
-    /// From when the time of a lease counts that was there before.
+    /// The time from which the TTLs of existing leases count.
     let start: Nanoseconds
 
     func hasScheduled(_ record: Lessor.Record) -> Bool { record.leadership == number }

@@ -1,4 +1,4 @@
-// Leases. The keys attached to a lease are deleted unless somebody keeps renewing it.
+// Leases. The keys attached to a lease are deleted unless a client keeps renewing it.
 //
 // Little is replicated: grants, revocations, the attachment of keys (through puts), and now and then a checkpoint of the remaining
 // time. Only the leader knows when a lease expires. It keeps the deadlines in memory, renews them when a client calls, and proposes
@@ -7,7 +7,7 @@
 //                 promote(now)                      takeExpired -> revoke proposed
 //     follower ------------------> leader: deadline ------------------------------> revoke applied: gone
 //              <------------------         ^      |
-//                    demote                +------+ renew: deadline := now + TTL; a dictionary look-up and a store
+//                    demote                +------+ renew: deadline := now + TTL; a dictionary lookup and a store
 //
 // Costs: a grant takes O(log n), a renewal O(1) (the heap is lazy, see ExpiryQueue), an expired lease O(log n). Leases that are not
 // due cost nothing per tick. A lease takes about 100 bytes beside its keys. A change of the leader costs nothing at once; the new one
@@ -40,10 +40,10 @@ package struct Lessor {
     }
 
     package enum Renewal: Equatable, Sendable {
-        /// The lease was renewed, and the answer contains the granted time to live. With `clearCheckpoint`, a checkpoint with the
+        /// The lease was renewed, and the response contains the granted time to live. With `clearCheckpoint`, a checkpoint with the
         /// remaining time 0 must be proposed, because the replicated one is no longer valid.
         case renewed(ttl: Int64, clearCheckpoint: Bool)
-        /// The lease has expired and is being revoked. Answer "unknown" once that was applied.
+        /// The lease has expired and is being revoked. Respond with "unknown" once the revocation is applied.
         case expiring
         case unknown
         /// Only the leader knows when leases end.
@@ -61,7 +61,7 @@ package struct Lessor {
     /// After a promotion at most this many leases may end within any second.
     package static let expirationsPerSecondMax = 750
 
-    /// How many outdated entries of a queue one call passes. Leases that were granted together come up together, renewed or not.
+    /// The most outdated queue entries that one call skips. Leases that were granted together come due together, even if they were renewed.
     static let passedMax = 512
 
     struct Record: Sendable {
@@ -79,7 +79,7 @@ package struct Lessor {
         var isCheckpointScheduled = false
         var keys = SortedKeys()
 
-        /// Nil when it is too late.
+        /// Nil if the lease has already expired.
         fileprivate mutating func renew(now: Nanoseconds) -> (ttl: Int64, hadCheckpoint: Bool)? {
             guard deadline > now else { return nil }
             // The old remaining time is no longer valid, even if the checkpoint that says so gets lost.
@@ -219,7 +219,7 @@ package struct Lessor {
         guard isLeader else { return .notLeader }
         guard let slot = slots[id.rawValue] else { return .unknown }
         let i = Int(slot)
-        // Nobody can have proposed to revoke a lease that is not taken over yet.
+        // No revocation can have been proposed for a lease that this leader has not scheduled yet.
         if records[i].leadership != leaderships { schedule(slot, until: now.adding(seconds: records[i].ttl), now: now) }
         guard let (ttl, hadCheckpoint) = records[i].renew(now: now) else { return .expiring }
         if settings.checkpoints { scheduleCheckpoint(slot, now: now) }
@@ -371,7 +371,7 @@ package struct Lessor {
     static func storeKey(_ id: LeaseID) -> Bytes { bigEndian(UInt64(bitPattern: id.rawValue)) }
 }
 
-/// Eight bytes, most significant first, as numbers stand in the store.
+/// Eight bytes, most significant first, as the store encodes numbers.
 package func bigEndian(_ number: UInt64) -> Bytes {
     [56, 48, 40, 32, 24, 16, 8, 0].map { UInt8(truncatingIfNeeded: number >> UInt64($0)) }
 }

@@ -1,9 +1,9 @@
-// The keys of a lease, in byte order. That is the order in which they are deleted and listed, and it makes the check of a user's rights,
-// which comes with every renewal and every put, independent of their number.
+// The keys of a lease, in byte order. That is the order in which they are deleted and listed. It also makes the permission check, which
+// runs for every renewal and every put, independent of the number of keys.
 //
 //     parts   | a b d | e g | k l m n |        short lists, none empty; a change moves the keys of one of them
 //
-// A copy shares the parts, so an answer can be read from it while the lease goes on changing.
+// A copy shares the parts, so a response can be read from it while the lease keeps changing.
 
 import Primitives
 
@@ -38,7 +38,7 @@ package struct SortedKeys: Sendable {
         if parts[part].isEmpty { parts.remove(at: part) }
     }
 
-    /// Costs two searches for each interval that has keys, however many these are.
+    /// Whether `allowed` contains every key. Costs two searches per interval that has keys, regardless of their number.
     package func areAll(in allowed: KeyIntervalSet) -> Bool {
         var next = parts.first?.first
         while let key = next {
@@ -50,7 +50,7 @@ package struct SortedKeys: Sendable {
         return true
     }
 
-    /// Of the first key that is not before `key`; behind the last one when there is none.
+    /// The position of the first key that is not before `key`; past the last key if there is none.
     private func place(of key: Bytes) -> (part: Int, slot: Int) {
         let part = min(parts.prefixCount { precedes($0[$0.count - 1], key) }, parts.count - 1)
         return (part, parts[part].prefixCount { precedes($0, key) })

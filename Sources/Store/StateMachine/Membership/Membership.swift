@@ -1,9 +1,9 @@
 // The list of members and other facts about the whole cluster: members that were removed for good, the cluster version, and a
-// downgrade under way (docs/spec/consensus.md#changes-of-members, docs/spec/apply.md#facts-about-the-cluster).
+// downgrade in progress (docs/spec/consensus.md#changes-of-members, docs/spec/apply.md#facts-about-the-cluster).
 //
 // A change is proposed as a configuration change entry and checked again when it is applied. The result must be the same on every
 // member, because raft's own configuration follows accepted changes only. A refused change is still passed to raft, as one that
-// names nobody.
+// names no member.
 
 import Compatibility
 import GRPC
@@ -161,7 +161,7 @@ package struct Membership {
 
     // MARK: strict reconfiguration: what a proposer checks beforehand (docs/spec/requests.md#members)
 
-    /// How well the member that is asked reaches another one: not at all, only recently, or for at least five seconds.
+    /// This member's connection to another one: down, only recently established, or up for at least five seconds.
     package enum Reach: Sendable { case away, recent, steady }
 
     /// `reach`: must be steady for the member itself.
@@ -253,7 +253,7 @@ package struct Membership {
 extension ClusterVersion {
     static let storageKey = Bytes("storageVersion".utf8)
 
-    /// The version that a store gives as its own.
+    /// The storage version recorded in a store.
     package static func stored(in view: any StoreView) -> ClusterVersion? {
         var version: ClusterVersion?
         view.get(.meta, storageKey.rawSpan) { value in

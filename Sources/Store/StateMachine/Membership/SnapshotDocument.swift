@@ -1,5 +1,5 @@
 // The document inside a raft snapshot: members, removed members and cluster version as a tree of JSON nodes. It is a relic of
-// etcd's second-version store, from which members up to 3.5 still read their membership (docs/spec/apply.md#member-lists).
+// etcd's v2 store, from which members up to 3.5 still read their membership (docs/spec/apply.md#member-lists).
 //
 //     /0/members/<id>/raftAttributes   {"peerURLs":[...],"isLearner":true}
 //     /0/members/<id>/attributes       {"name":"n","clientURLs":[...]}      once the member has published them

@@ -77,7 +77,7 @@ private let segment = "old/member/wal/0000000000000000-0000000000000000.wal"
             workshop.shell("rm -f old/member/snap/*16.snap")
             workshop.change(segment) { $0.removeLast(700) }
         },
-        Damage(name: "nothing but the first record", says: "no record says whose log it is") {
+        Damage(name: "nothing but the first record", says: "the log has no metadata record") {
             $0.change(segment) { $0 = Bytes($0.prefix(16)) }
         },
         Damage(name: "a page of the database", says: "the database file is damaged") {

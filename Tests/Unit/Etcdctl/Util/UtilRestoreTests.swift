@@ -141,7 +141,7 @@ private let snapshots = ["store-3.5.1.snapshot", "store-3.4.23.snapshot", "handw
         Damage(name: "cut off, not checked", skipsHash: true, says: "pages are in use, the file has") {
             $0.removeLast(12_000)
         },
-        Damage(name: "a page's number", skipsHash: true, says: "it says it is page") { bytes in
+        Damage(name: "a page's number", skipsHash: true, says: "its header has page number") { bytes in
             // Damage every page after the two meta pages, to hit those that are in use.
             for page in 2..<6 { bytes[page * 4096] ^= 0x40 }
         },
