@@ -10,7 +10,8 @@
 // Guarantees: a write transaction takes effect atomically, under one revision. Reads return what was written, durable or not. A restart
 // restores the same index, revisions and hashes.
 //
-// Parts: +Write (transactions), +Range (reads), +Compaction, +Restore, +Hash; the tree is KeyIndex.
+// This directory holds the store itself: writes, compaction, hashes and restore. It builds on Storage (the interface to the disk, and
+// record encodings) and Index (the key tree). Range builds on the store, Txn and Watch on Range, and Quota on Txn.
 
 import Primitives
 
@@ -197,6 +198,9 @@ package final class KeyValueStore {
 
     /// Releases the store view that the reads of this loop iteration have shared.
     package func endTurn() { turnView = nil }
+
+    /// Retracts the published view. The owner also calls this before it changes any other state that it published with the view.
+    package func hide() { if hideKeys != nil { hideKeys.take()?() } }
 
     /// The store view shared by the reads of this loop iteration.
     var view: any StoreView {

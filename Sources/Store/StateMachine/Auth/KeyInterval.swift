@@ -30,9 +30,6 @@ package struct KeyInterval: Equatable, Sendable {
     package init(key: Bytes, rangeEnd: Bytes = []) { self.init(key: key.rawSpan, rangeEnd: rangeEnd.rawSpan) }
 }
 
-/// Byte order, for sorting keys and names.
-func precedes(_ a: Bytes, _ b: Bytes) -> Bool { a.rawSpan.compare(b.rawSpan) < 0 }
-
 /// A set of keys, stored as intervals.
 package struct KeyIntervalSet: Sendable {
     /// Sorted by start, without overlaps, and with a gap between any two.

@@ -60,7 +60,4 @@ extension KeyValueStore {
         return ShownKeys(
             revision: currentRevision, index: index, pending: pending, firstPending: firstPending, openBatch: (batch.number, batch.bytes))
     }
-
-    /// Retracts the published view. The owner also calls this before it changes any other state that it published with the view.
-    package func hide() { if hideKeys != nil { hideKeys.take()?() } }
 }
