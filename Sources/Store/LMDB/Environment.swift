@@ -53,10 +53,12 @@ package struct StoreOptions: Sendable {
 
     /// Opens the environment in an existing directory, or creates it there. `sums`: whether a new one gets checksums.
     /// `fileName`: a data file other than the usual one, which gets a lock file of its own.
+    /// `library`: only tests pass another version than the loaded one.
     init(
         _ path: String, mapBytes: Int, creating: Bool, sums: Bool = true, damage: DamageWatch = DamageWatch(), flags: UInt32 = 0,
-        fileName: String? = nil
+        fileName: String? = nil, library: LMDBVersion = .loaded
     ) throws(StoreError) {
+        guard library.isSupported else { throw .unsupportedLibrary(path: path, version: "\(library)") }
         self.path = path
         self.damage = damage
         hasSums = sums

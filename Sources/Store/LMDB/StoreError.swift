@@ -11,6 +11,8 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The file is a store, but parts of it are missing or invalid.
     case damaged(path: String, what: String)
     case newerFormat(path: String, found: String)
+    /// Covey does not know the page layout of the loaded LMDB library (`LMDBVersion`). The store is not changed.
+    case unsupportedLibrary(path: String, version: String)
     case exists(path: String)
     case missing(path: String)
 
@@ -24,6 +26,9 @@ package enum StoreError: Error, Equatable, Sendable, CustomStringConvertible {
         case .damaged(let path, let what):
             "\(path) is damaged: \(what). The member refuses to start; replace it from a healthy one, or restore a backup."
         case .newerFormat(let path, let found): "\(path) has format \(found), which this release cannot read. Use a newer release."
+        case .unsupportedLibrary(let path, let version):
+            "cannot use \(path) with LMDB \(version): Covey supports only the page layout of LMDB's 0.9 releases. The store was not "
+                + "modified. Install a 0.9 release of liblmdb and try again."
         case .exists(let path): "\(path) already exists. Choose an empty data directory."
         case .missing(let path): "\(path) does not exist. Check the data directory, or bootstrap the member."
         }

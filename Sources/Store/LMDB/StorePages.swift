@@ -186,9 +186,13 @@ final class StorePages {
         let bytes = try read(page, 4096)
         let head = StorePages.headBytes
         let size = Int(number32(bytes, head + 24))
-        guard number16(bytes, 10) & StorePages.meta != 0, number32(bytes, head) == 0xBEEF_C0DE, number32(bytes, head + 4) == 1,
+        guard number16(bytes, 10) & StorePages.meta != 0, number32(bytes, head) == 0xBEEF_C0DE,
             size >= 512, size <= 65536, size & (size - 1) == 0
         else { throw PageDamage(page: page, what: "is not a valid meta page") }
+        let format = number32(bytes, head + 4)
+        guard format == LMDBVersion.dataFormat else {
+            throw PageDamage(page: page, what: "has LMDB data format \(format), but only format \(LMDBVersion.dataFormat) is supported")
+        }
         pageBytes = size
         let trees = head + 24
         return Mark(
