@@ -498,7 +498,7 @@ def received_in_pieces(stage):
                     if n.startswith("tmp") or n.endswith((".snap.db", ".received", ".old", ".new")) or "incoming" in n]
             expect(not left, "nothing is left over after %s: %s" % (place, left))
             # What the log does not know of is sent again; what it does is there.
-            said = {"covey": "takes the place of the one before", "etcd35": "restoring the store from the received"}[kind]
+            said = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
             expect((said in node.log()) == (place != "snapshot.kept"), "it goes on from what it has after " + place)
             leader.call("Cluster/MemberRemove", ID=node.member)
             c.forget(node)

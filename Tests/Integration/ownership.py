@@ -13,8 +13,8 @@ from cluster import expect, scenario_main, until
 
 # Of sysexits.h: systemd does not start such a member again and again.
 FOREIGN = 78
-SILENT = "this member has lost what it had acknowledged"
-SPEAKS = "this member has everything again"
+SILENT = "member is fenced because it lost acknowledged data"
+SPEAKS = "member has caught up and is no longer fenced"
 DIVERGED = "the leader lacks entries that this member has committed"
 
 

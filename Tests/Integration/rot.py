@@ -18,7 +18,7 @@ import grpc
 from cluster import CLIENT_PORT, PEER_PORT, expect, scenario_main, until
 from storage import puts, run, single, util
 
-WHOLE = "the store is whole again"
+WHOLE = "the store was repaired"
 WAITING = "waiting for a member that can repair it"
 
 
@@ -122,7 +122,7 @@ def found_by_the_scrub(stage):
     c[1].put("key 170", b"newer")
     old, values["key 170"] = values["key 170"], b"newer"
     node = c.followers()[0]
-    until("it reads its store", lambda: "compared the whole store" in node.log())
+    until("it reads its store", lambda: "verified the checksums of the whole store" in node.log())
     flip(node, places(node, old), 1)
     until("it has mended itself", lambda: WHOLE in node.log())
     c.ready()
@@ -197,7 +197,7 @@ def older_data(stage):
     form(node, 2)
     node.start()
     c.ready()
-    expect("the records of the store have checksums now" in node.log(), "it says so")
+    expect("added checksums to the store's records" in node.log(), "it says so")
     flip(node, places(node, values["key 190"]), 6)
 
     def ask():

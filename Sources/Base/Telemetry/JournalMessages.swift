@@ -19,7 +19,7 @@ package struct JournalMessage: Sendable {
             id: "cfd44b006a64454f8c50956807c66948", text: "ready to serve client requests",
             subject: "The member serves clients",
             explanation: """
-                The member has found its cluster and has applied everything that was committed while it was away.
+                The member has joined its cluster and has applied all entries that were committed while it was down.
 
                 Nothing needs to be done.
                 """),
@@ -28,7 +28,7 @@ package struct JournalMessage: Sendable {
             subject: "Member @COVEY_LEADER@ leads the cluster",
             explanation: """
                 An election has ended; the term is @COVEY_TERM@. This is normal after a start, a failure or a planned move of
-                leadership. If it happens often, the leader's disk or the network between members is too slow: look for "slow fdatasync"
+                leadership. If it happens often, the leader's disk or the network between members is too slow: search for "slow fdatasync"
                 and "peer became inactive".
                 """),
         JournalMessage(
@@ -36,11 +36,11 @@ package struct JournalMessage: Sendable {
             explanation: """
                 The member heard nothing from a leader for an election timeout. Writes and linearizable reads through it wait or fail
                 until there is a leader. If the other members have one, this member is cut off: check the network to their peer ports.
-                If nobody leads, more than half of the members must be started again: systemctl status covey-server@CLUSTER on each
+                If no member has a leader, start enough members to restore the quorum: systemctl status covey-server@CLUSTER on each
                 host.
                 """),
         JournalMessage(
-            id: "a8624ac095b34e9f8a96a626ca06da3b", text: "cannot go on",
+            id: "a8624ac095b34e9f8a96a626ca06da3b", text: "stopping after a fatal error",
             subject: "The member stops because it cannot store data safely",
             explanation: """
                 @COVEY_ERROR@
@@ -66,23 +66,23 @@ package struct JournalMessage: Sendable {
                 @COVEY_ERROR@
 
                 Two members that run on each other's data count as voters that nobody can reach, and the next failure then stops the
-                cluster. This member therefore does not start, and systemd does not try again. When each member has its own data back:
+                cluster. This member therefore does not start, and systemd does not try again. After restoring each member's own data:
                 systemctl start covey-server@CLUSTER. If the data was put here on purpose, for example from a backup, name its owner
                 with expected-member-id and expected-cluster-id in /etc/covey/CLUSTER/server.yaml.
                 """),
         JournalMessage(
-            id: "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10", text: "this member has lost what it had acknowledged",
+            id: "e4c1d1b9f0a8475f8f2d6b3a7c5e9d10", text: "member is fenced because it lost acknowledged data",
             subject: "The member's data is older than what it has acknowledged",
             explanation: """
                 @COVEY_ERROR@
 
                 The data directory was restored from an old copy, the machine was reset to a snapshot, or its disk lost writes. With
-                this member's vote a leader could be elected that lacks acknowledged data, so the member does not vote. It catches up
-                automatically from a leader, and then logs "this member has everything again". If there is no leader, start the other
-                members: they have what is missing. If it does not recover by itself: covey member rebuild HOST.
+                this member's vote a leader could be elected that lacks acknowledged data, so it is fenced and does not vote. It
+                catches up from a leader, then logs "member has caught up and is no longer fenced". Without a leader, start the other
+                members: they have the missing data. If it does not recover by itself: covey member rebuild HOST.
                 """),
         JournalMessage(
-            id: "0f7f3c59a6c2433f9b0e4d8c1a2b6e57", text: "this member has everything again",
+            id: "0f7f3c59a6c2433f9b0e4d8c1a2b6e57", text: "member has caught up and is no longer fenced",
             subject: "The member votes again",
             explanation: """
                 The member has recovered the data that it had lost, and takes part in elections as before.
@@ -90,7 +90,7 @@ package struct JournalMessage: Sendable {
                 Nothing needs to be done.
                 """),
         JournalMessage(
-            id: "9518416f562546bb9c871be3f33c031a", text: "failed to start", subject: "The configuration is refused",
+            id: "9518416f562546bb9c871be3f33c031a", text: "failed to start", subject: "The configuration is invalid",
             explanation: """
                 @COVEY_ERROR@
 
@@ -122,8 +122,8 @@ package struct JournalMessage: Sendable {
             id: "1f864de6b6274e5f9f1701904ddad520", text: "slow fdatasync", subject: "The disk is too slow",
             explanation: """
                 A write to the log took @COVEY_TOOK@ to reach the disk of @COVEY_PATH@, or many writes in a row took about that long.
-                Everything waits for such writes: clients become slow, and a leader with such a disk keeps losing the leadership. Look
-                for other programs that use the disk, and for disk errors in the kernel's log. A separate disk for the member helps.
+                Every write waits for the log: clients become slow, and a leader with such a disk keeps losing its leadership. Check
+                for other processes that use the disk, and for disk errors in the kernel's log. A separate disk for the member helps.
                 Until then, let another member lead: covey member move-leader.
                 """),
         JournalMessage(
@@ -132,28 +132,28 @@ package struct JournalMessage: Sendable {
             explanation: """
                 @COVEY_CHANGE@
 
-                An operator or the agent requested this. "covey ctl member list" shows the present members.
+                An operator or the agent requested this. "covey ctl member list" shows the current members.
                 """),
         JournalMessage(
             id: "6df7ee08f2604423a6f4dda942bbee5e", text: "peer became inactive",
             subject: "Another member cannot be reached",
             explanation: """
-                Member @COVEY_REMOTE_PEER_ID@ is silent. It has stopped, or the network between the two members is interrupted. Check it
+                Member @COVEY_REMOTE_PEER_ID@ does not respond. It has stopped, or the network between the two members is down. Check it
                 on its own host: systemctl status covey-server@CLUSTER. The cluster serves as long as more than half of its members run.
                 """),
         JournalMessage(
             id: "6b488c07e6ac4c71ba735c379f683974", text: "peer became active",
-            subject: "Another member is reached again",
+            subject: "Another member is reachable again",
             explanation: """
-                Member @COVEY_REMOTE_PEER_ID@ answers.
+                Member @COVEY_REMOTE_PEER_ID@ is connected.
 
                 Nothing needs to be done.
                 """),
         JournalMessage(
             id: "fd76041c064646aca13ddeb6ed290021", text: "received signal; shutting down",
-            subject: "The member was told to stop",
+            subject: "The member received a signal to stop",
             explanation: """
-                Signal: @COVEY_SIGNAL@. The member hands the leadership over, completes the calls under way, and ends.
+                Signal: @COVEY_SIGNAL@. The member transfers leadership, completes in-flight calls, and exits.
                 """),
     ]
 

@@ -1,6 +1,5 @@
-// `covey server`, from its command line to its exit code: 0 for a normal end, 1 when it could not start or must not go on, 2 for
-// invalid flags, 78 when only a person can make it start (systemd then does not try again). After a signal, the process ends by
-// that signal.
+// The `covey server` command. Exit codes: 0 after a normal stop, 1 if the server could not start or hit a fatal error, 2 for invalid flags,
+// 78 if an operator must intervene (systemd then does not restart it). After a signal, the process terminates with that signal.
 
 import CLI
 import Glibc
@@ -48,8 +47,8 @@ package enum ServerProgram {
         }
     }
 
-    /// `--check-config` is for somebody who is about to start this program with another program's configuration. Nil without that
-    /// flag. Unlike at a start, a setting without meaning here counts as an error.
+    /// Handles `--check-config`, which validates a configuration before it is used, for example one written for etcd. Returns nil without
+    /// that flag. Unlike at startup, an unknown setting is an error.
     private static func check(_ words: [String], calledAs program: String) -> Int32? {
         guard words.contains(where: asksForCheck) else { return nil }
         var unknown: [String] = []

@@ -33,7 +33,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
 }
 
 @Suite struct `Defaults` {
-    @Test func `are those of the 3.5 level`() throws {
+    @Test func `match etcd 3.5`() throws {
         let it = try #require(configuration([]))
         #expect(it.name == "default")
         #expect(it.dataDirectory == "default.etcd")
@@ -55,18 +55,18 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
     }
 
     @Test(arguments: [(0, 1, 1), (0, 2, 1), (0, 4, 2), (0, 64, 3), (1, 64, 1), (2, 1, 2), (64, 2, 64)] as [(UInt64, Int, Int)])
-    func `loops are as many as were asked for, or as fit the machine`(_ wanted: UInt64, processors: Int, _ loops: Int) throws {
+    func `the I/O thread count follows the flag or the processor count`(_ wanted: UInt64, processors: Int, _ loops: Int) throws {
         let it = try #require(configuration(["--loops", "\(wanted)"]))
         #expect(LoopCount.chosen(it.loops, processors: processors) == loops)
     }
 
-    @Test func `a name alone names the data and the cluster`() throws {
+    @Test func `the data directory and initial cluster default to the member name`() throws {
         let it = try #require(configuration(["--name", "m1", "--initial-advertise-peer-urls", "http://10.0.0.1:2380"]))
         #expect(it.dataDirectory == "m1.etcd")
         #expect(it.initialCluster == "m1=http://10.0.0.1:2380")
     }
 
-    @Test func `the machine's address replaces one that means all`() throws {
+    @Test func `a wildcard listen address is advertised as the host's address`() throws {
         guard case .start(var it, let values, _) = read(["--name", "m1", "--listen-peer-urls", "http://0.0.0.0:2390"])
         else {
             Issue.record("refused")
@@ -159,7 +159,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         (["--api-level=3.6", "extra"], "\"extra\" is not a valid flag"),
         (["--config-file", "nosuch.yml"], "open nosuch.yml: no such file or directory"),
     ])
-    func `are in etcd's words`(words: [String], message: String) {
+    func `use etcd's messages`(words: [String], message: String) {
         #expect(refusal(read(words)) == message)
     }
 
@@ -184,7 +184,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
             "invalid value \"http://a:1,,http://b:2\" for flag -listen-client-urls: URL scheme must be http, https, unix, or unixs: \n"
         ),
     ])
-    func `of flags come with the usage`(words: [String], start: String) {
+    func `invalid flags print the usage`(words: [String], start: String) {
         guard case .usageError(let text) = read(words) else {
             Issue.record("accepted")
             return
@@ -211,7 +211,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url http://localhost:2379"
         ),
     ])
-    func `at start are in etcd's words`(words: [String], message: String) throws {
+    func `startup errors use etcd's messages`(words: [String], message: String) throws {
         let it = try #require(configuration(words))
         let failure = #expect(throws: ConfigurationError.self) { try it.verifyStart() }
         #expect(failure?.description == message)
@@ -252,7 +252,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
                 + "--initial-cluster=default=http://127.0.0.3:2381,default=http://localhost:2380"
         ),
     ])
-    func `at bootstrap are in etcd's words`(words: [String], message: String) throws {
+    func `bootstrap errors use etcd's messages`(words: [String], message: String) throws {
         let it = try #require(configuration(words))
         let failure = #expect(throws: ConfigurationError.self) {
             try it.bootstrapCluster { $0.host == "localhost" ? ["127.0.0.1"] : nil }
@@ -275,7 +275,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
 }
 
 @Suite struct Sources {
-    @Test func `a variable counts when no flag speaks`() throws {
+    @Test func `an environment variable applies when its flag is not set`() throws {
         let outcome = read(
             ["--name=a"],
             ["ETCD_HEARTBEAT_INTERVAL=200", "ETCD_ELECTION_TIMEOUT=2000", "COVEY_MAX_TXN_OPS=7", "ETCD_FOO=1"])
@@ -296,7 +296,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         #expect(!"\(said)".contains("geheim"))
     }
 
-    @Test func `flag and variable together end the start`() {
+    @Test func `setting both a flag and its variable is fatal`() {
         let said = notices(read(["--name=a"], ["ETCD_NAME=a"]))
         #expect(said.last?.level == .fatal)
         #expect(said.last?.fields.first?.value == "ETCD_NAME")
@@ -432,22 +432,22 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         (["--raft-read-timeout=1s"], "flag is accepted but has no effect"),
         ([], "'data-dir' was empty; using default"),
     ])
-    func `tell what a choice means`(words: [String], message: String) {
+    func `deprecated and ineffective settings are logged`(words: [String], message: String) {
         #expect(notices(read(words)).contains { $0.message == message })
     }
 
-    @Test func `older spellings count`() throws {
+    @Test func `deprecated flag names still apply`() throws {
         let it = try #require(
             configuration(["--experimental-warning-apply-duration=7s", "--experimental-enable-lease-checkpoint"]))
         #expect(it.warningApplyDuration == 7_000_000_000)
         #expect(it.gates["LeaseCheckpoint"])
     }
 
-    @Test func `the gate for a member's own address has an effect`() {
+    @Test func `the SetMemberLocalAddr feature gate has an effect`() {
         #expect(!notices(read(["--feature-gates=SetMemberLocalAddr=true"])).contains { $0.message.contains("has no effect") })
     }
 
-    @Test func `a flag is either looked at or says that it has no effect`() {
+    @Test func `every flag is either read or documented as having no effect`() {
         let folder = "/" + #filePath.split(separator: "/").dropLast(4).joined(separator: "/") + "/Sources/Server/Daemon/"
         let files = [
             "Configuration/ServerConfiguration+Options", "Configuration/ServerConfiguration+Checks", "Configuration/ServerCommandLine",
@@ -459,11 +459,11 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         let gates = FeatureGates.known.compactMap(\.flag)
         let older = ServerOptions.renamed.map(\.old) + ServerOptions.ignored + gates
         for option in ServerOptions.all where !older.contains(option.name) && ServerOptions.notes[option.name] == nil {
-            #expect(readers.contains("\"\(option.name)\""), "--\(option.name) does nothing, and nobody is told")
+            #expect(readers.contains("\"\(option.name)\""), "--\(option.name) is silently ignored")
         }
     }
 
-    @Test func `a level brings its defaults and its version`() throws {
+    @Test func `a compatibility version sets its defaults and reported version`() throws {
         #expect(try #require(configuration(["--api-level=3.6"])).snapshotCount == 10_000)
         #expect(try #require(configuration(["--api-level=3.6", "--snapshot-count=7"])).snapshotCount == 7)
         guard case .print(let flagged) = read(["--api-level=3.7", "--version"]),

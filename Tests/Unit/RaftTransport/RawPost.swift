@@ -1,4 +1,4 @@
-// Sends requests exactly as written, valid or not, and returns the answer byte for byte.
+// Sends requests exactly as written, valid or not, and returns the response byte for byte.
 
 import Daemon
 import Glibc

@@ -50,7 +50,7 @@ final class RealMember {
     var logText: String { Subprocess.run("/bin/cat", [log]).output }
 }
 
-/// Just enough raft for a follower that grants its vote and accepts every entry.
+/// Just enough Raft for a follower that grants its vote and accepts every entry.
 private final class Voter {
     let member: TestMember
     var term: Term = 0
@@ -114,7 +114,7 @@ private final class Voter {
             program, name: "real", cluster: "real=\(realURL),covey=\(ourURL)", peerPort: realPort,
             more: ["--pre-vote"])
         us.transport.setPeer(real, urls: [realURL])
-        // It opens its streams with us, we ours with it, it asks for our vote, leads, and sends its log.
+        // etcd and the test open streams to each other; etcd requests our vote, becomes the leader and sends its log.
         #expect(test.run { us.transport.streamCount(to: real) == 2 }, "\(us.reports) \(server.logText.suffix(2000))")
         #expect(test.run { us.transport.activeSince(real) != nil })
         #expect(test.run { us.messages.contains { $0.kind == .preVote } })
@@ -138,7 +138,7 @@ private final class Voter {
         #expect(runner.with { $0?.output } == "OK\n")
         #expect(voter.entries.contains { ($0.data?.count ?? 0) > 100_000 })
 
-        // It takes our snapshots. (This one has no place for it in the configuration, so it answers with what it has.)
+        // etcd accepts our snapshot. It is not in that snapshot's configuration, so it responds with its own index.
         var snapshot = Message(.snapshot, to: real, from: ours, term: voter.term + 10)
         snapshot.snapshot = Snapshot(
             metadata: SnapshotMetadata(index: 1000, term: voter.term, confState: ConfState(voters: [ours])),
@@ -147,7 +147,7 @@ private final class Voter {
         us.transport.sendSnapshot(snapshot, database: Zeros(3 << 20))
         #expect(test.run { us.snapshotResults == [true] && us.messages.contains { $0.kind == .appendResponse } })
 
-        // Its pages.
+        // etcd's peer endpoints.
         var pages: [PeerResult] = []
         for path in ["/members", "/version", "/raft/probing"] {
             us.transport.fetch(PeerRequest([realURL], path)) { pages.append($0) }
@@ -163,7 +163,7 @@ private final class Voter {
     }
 
     @Test(.enabled(if: RealTools.required(etcd35)))
-    func `a real member that does not know us says so, and one of another cluster too`() throws {
+    func `etcd rejects an unknown member and a member of another cluster`() throws {
         let test = try TestLoop()
         let port = freePort()
         let program = try #require(Self.etcd35)
@@ -189,7 +189,7 @@ private final class Voter {
             program, name: "real", cluster: "real=\(realURL)", peerPort: realPort, more: ["--snapshot-count", "100"])
         let client = "http://127.0.0.1:\(server.clientPort)"
         let loader = try test.member(0x99)
-        // It keeps 5,000 entries for those who lag behind.
+        // etcd keeps 5,000 entries for lagging followers.
         var (sent, done, failed) = (0, 0, 0)
         func put() {
             guard sent < 5300 else { return }
@@ -236,7 +236,7 @@ private final class Voter {
         fseek(file, 0, SEEK_END)
         #expect(ftell(file) % 4096 == 0 && ftell(file) > 16384)
 
-        // Acknowledged, the log goes on from there over the streams.
+        // Once the snapshot is acknowledged, replication continues over the streams.
         voter.log = Array(repeating: snapshot.metadata.term, count: Int(snapshot.metadata.index))
         us.transport.send([
             Message(.appendResponse, to: real, from: ours, term: message.term, index: snapshot.metadata.index)
@@ -247,7 +247,7 @@ private final class Voter {
     }
 
     @Test(.enabled(if: RealTools.required(etcd35)))
-    func `a real member that removed us tells us`() throws {
+    func `etcd reports that we were removed`() throws {
         let test = try TestLoop()
         let (realPort, ourPort) = (freePort(), freePort())
         let (realURL, ourURL) = ("http://127.0.0.1:\(realPort)", "http://127.0.0.1:\(ourPort)")

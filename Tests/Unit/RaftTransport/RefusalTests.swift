@@ -107,7 +107,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
 }
 
 @Suite struct RefusalTests {
-    @Test(arguments: Probe.recorded) fileprivate func `answers are a real member's`(_ probe: Probe) throws {
+    @Test(arguments: Probe.recorded) fileprivate func `error responses match etcd's`(_ probe: Probe) throws {
         let test = try TestLoop()
         let text = ask(test, try member(test), probe.bytes)
         #expect(Answer(text ?? "nothing") == Answer.recorded()[probe.name])
@@ -123,14 +123,14 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         ("POST /members/promote/77", "404 Not Found", "membership: ID not found\n"),
         ("GET /leases", "405 Method Not Allowed", "Method Not Allowed\n"),
         ("POST /leases/internal", "400 Bad Request", "error unmarshalling request\n"),
-    ]) func `pages refuse`(_ request: String, _ status: String, _ body: String) throws {
+    ]) func `peer endpoints reject invalid requests`(_ request: String, _ status: String, _ body: String) throws {
         let test = try TestLoop()
         let answer = Answer(ask(test, try member(test), Probe(name: "", request: request).bytes) ?? "nothing")
         #expect(answer.status == "HTTP/1.1 \(status)")
         #expect(answer.body == body)
     }
 
-    @Test func `pages get their bodies and answers`() throws {
+    @Test func `peer endpoints receive request bodies and return responses`() throws {
         let test = try TestLoop()
         let member = try member(test)
         func get(_ request: String, _ body: String = "", _ headers: [String: String] = [:]) -> Answer {
@@ -153,7 +153,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         #expect(get("GET /members/hashkv", "{}", ["X-Etcd-Cluster-Id": "1"]).body == "cluster ID mismatch\n")
     }
 
-    @Test func `what a removed member posts is forbidden, what is for another fails`() throws {
+    @Test func `posts from a removed member or for another member are rejected`() throws {
         let test = try TestLoop()
         let member = try member(test)
         func post(_ message: Message) -> Answer {
@@ -173,7 +173,7 @@ private func ask(_ test: TestLoop, _ member: TestMember, _ bytes: Bytes) -> Stri
         #expect(member.messages.count == 1)
     }
 
-    @Test(arguments: ["X-Server-Version", "X-Min-Cluster-Version"]) func `a version that is none costs the connection`(
+    @Test(arguments: ["X-Server-Version", "X-Min-Cluster-Version"]) func `an invalid version header closes the connection`(
         _ header: String
     ) throws {
         let test = try TestLoop()

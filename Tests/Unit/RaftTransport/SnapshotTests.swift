@@ -144,7 +144,7 @@ private func memory() -> Int {
         #expect(a.unreachables.isEmpty && b.unreachables.isEmpty)
     }
 
-    @Test func `an empty database is one`() throws {
+    @Test func `an empty database is transferred`() throws {
         let test = try TestLoop()
         let (a, b) = try test.pair()
         a.transport.sendSnapshot(snapshot(a, b), database: Noise(0))
@@ -152,7 +152,7 @@ private func memory() -> Int {
         #expect(try size(of: b.snapshots[0].database.path) == 0)
     }
 
-    @Test(arguments: ["short", "long", "broken"]) func `a database that is not what it said never counts as whole`(
+    @Test(arguments: ["short", "long", "broken"]) func `a database of the wrong size or with a read error is never accepted`(
         _ fault: String
     ) throws {
         let test = try TestLoop()
@@ -189,12 +189,12 @@ private func memory() -> Int {
         #expect(test.run { a.snapshotResults.last == true && b.snapshots.count == 1 })
     }
 
-    @Test func `an image in order becomes a store while it comes; a damaged one becomes nothing`() throws {
+    @Test func `an ordered image is loaded while it arrives, and a damaged one is discarded`() throws {
         for damaged in [false, true] {
             let test = try TestLoop()
             let (a, b) = try test.pair()
             let image = Image(records: 3000, valueBytes: 5000)
-            // A pair takes two pages, the first is page 2: the kind of one of them.
+            // Each pair takes two pages, starting at page 2. Corrupt the type of one page.
             if damaged { image.bytes[102 * 4096 + 9] = 0x77 }
             a.transport.sendSnapshot(snapshot(a, b), database: image)
             #expect(test.run { !a.snapshotResults.isEmpty })
@@ -239,7 +239,7 @@ private func memory() -> Int {
         #expect(test.run { test.files().isEmpty })
     }
 
-    @Test func `a disk that cannot take it is said to the sender`() throws {
+    @Test func `a disk error on the receiver is reported to the sender`() throws {
         let test = try TestLoop()
         let a = try test.member(0xa1)
         let b = try TestMember(test.loop, 0xb2, folder: test.folder + "/missing")

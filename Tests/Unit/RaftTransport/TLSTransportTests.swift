@@ -9,7 +9,7 @@ import Raft
 import TLS
 import Testing
 
-/// Certificates in a test's own folder.
+/// Certificates in a test's own directory.
 private struct Certificates {
     let folder: String
     let authority: CertificateAuthority
@@ -77,7 +77,7 @@ private func pair(
         #expect(test.run { a.snapshotResults == [true] && b.snapshots.count == 1 })
     }
 
-    @Test func `a member of another authority, without a certificate, or in the clear is kept out`() throws {
+    @Test func `a peer with another CA, no certificate or no TLS is rejected`() throws {
         let test = try TestLoop()
         let certificates = try Certificates(test.folder)
         try certificates.issue("member", hosts: ["127.0.0.1"])
@@ -114,7 +114,9 @@ private func pair(
                 hosts == ["10.9.8.7"]
                 ? "x509: certificate is valid for 10.9.8.7, not 127.0.0.1"
                 : "tls: \"127.0.0.1\" does not match any of DNSNames [\"other.invalid\"]"
-            #expect(test.run { b.reports.contains { $0.contains("does not fit") && $0.hasSuffix(why) } }, "\(a.reports) \(b.reports)")
+            #expect(
+                test.run { b.reports.contains { $0.contains("its certificate does not match") && $0.hasSuffix(why) } },
+                "\(a.reports) \(b.reports)")
             #expect(a.transport.activeSince(b.id) == nil && b.transport.streamCount(to: a.id) == 0)
         }
     }
@@ -133,7 +135,7 @@ private func pair(
         dialler.transport.setPeer(listener.id, urls: [listener.url])
         listener.transport.setPeer(dialler.id, urls: [dialler.url])
         #expect(test.run { dialler.transport.activeSince(listener.id) != nil }, "\(dialler.reports) \(listener.reports)")
-        #expect(!listener.reports.contains { $0.contains("does not fit") })
+        #expect(!listener.reports.contains { $0.contains("its certificate does not match") })
     }
 
     @Test func `only allowed names get in`() throws {

@@ -1,4 +1,4 @@
-// Members without raft: transports on one loop, and owners that record what they receive.
+// Members without Raft: transports on one loop, and owners that record what they receive.
 
 import Daemon
 import Formats
@@ -26,7 +26,7 @@ final class TestMember: PeerTransportOwner {
     var removal: String?
     var reports: [String] = []
     var pages: [PeerPage] = []
-    /// Asked when a message comes.
+    /// Called for each received message.
     var onMessage: (Message) -> Void = { _ in }
 
     init(
@@ -80,7 +80,7 @@ final class TestMember: PeerTransportOwner {
     }
 }
 
-/// A loop that the test drives, and a folder.
+/// A loop that the test drives, and a directory.
 final class TestLoop {
     let loop: EventLoop
     let folder: String
@@ -127,7 +127,7 @@ final class TestLoop {
         return (a, b)
     }
 
-    /// Runs until the condition holds at the end of a turn; false when it never does.
+    /// Runs until the condition holds at the end of a loop iteration; false when it never does.
     func run(seconds: UInt64 = 240, until condition: @escaping () -> Bool) -> Bool {
         if condition() { return true }
         var holds = false
@@ -143,7 +143,7 @@ final class TestLoop {
         return holds
     }
 
-    /// Lets some time pass, for what must not happen.
+    /// Runs the loop for a while, to check that something does not happen.
     func pass(milliseconds: UInt64) {
         loop.schedule(after: milliseconds * 1_000_000) { [loop] in loop.stop() }
         loop.run()
@@ -151,13 +151,13 @@ final class TestLoop {
 }
 
 extension TestMember {
-    /// Messages to the other go over streams: seen by sending one of each kind of way.
+    /// Whether both streams to `other` are open.
     func hasStreams(to other: TestMember) -> Bool {
         transport.activeSince(other.id) != nil && transport.streamCount(to: other.id) == 2
     }
 }
 
-/// Forwards connections until it is told to stop.
+/// A TCP relay that tests can stall, cut or tamper with.
 final class Relay {
     final class End: EventHandler {
         let descriptor: Int32

@@ -41,7 +41,7 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         #expect(a.unreachables == [] && b.unreachables == [])
     }
 
-    @Test func `appends go on from each other, large ones too, in order`() throws {
+    @Test func `consecutive appends arrive in order, including large ones`() throws {
         let test = try TestLoop()
         let (a, b) = try test.pair()
         var index: LogIndex = 0
@@ -65,7 +65,7 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         #expect(b.messages == sent)
     }
 
-    @Test func `before there are streams messages go as POSTs, and a stranger is answered`() throws {
+    @Test func `before there are streams messages go as POSTs, and an unknown sender gets responses`() throws {
         let test = try TestLoop()
         let (a, b) = (try test.member(0xa1), try test.member(0xb2))
         // b does not know a at all: it learns where to answer from a's requests.
@@ -98,7 +98,7 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         #expect(test.run { a.messages.count == 2 })
     }
 
-    @Test func `a member that falls silent is noticed by both ends within seconds`() throws {
+    @Test func `an unresponsive member is noticed by both ends within seconds`() throws {
         let test = try TestLoop()
         let (a, b) = (try test.member(0xa1), try test.member(0xb2))
         let relay = try Relay(test.loop, to: b.port)
@@ -121,7 +121,7 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         #expect(test.run { a.transport.activeSince(b.id) != nil })
     }
 
-    @Test func `a member that takes nothing costs a bounded queue`() throws {
+    @Test func `the queue for a member that stops reading is bounded`() throws {
         let test = try TestLoop()
         let (a, b) = (try test.member(0xa1), try test.member(0xb2))
         let relay = try Relay(test.loop, to: a.port)
@@ -156,12 +156,12 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         for _ in 0..<200 { a.transport.send([Message(.heartbeat, to: dead, from: a.id, term: 1)]) }
         #expect(test.run { a.unreachables.contains(dead) })
         #expect(a.transport.activeSince(dead) == nil)
-        // Said once, not ten times a second.
+        // The failure is logged once, not ten times a second.
         test.pass(milliseconds: 1500)
         #expect(a.reports.count < 12, "\(a.reports)")
     }
 
-    @Test func `a member whose process is gone is told of once, when nobody listens at any of its URLs`() throws {
+    @Test func `a member is reported gone once, when all of its URLs refuse connections`() throws {
         let test = try TestLoop()
         let (a, b) = (try test.member(0xa1), try test.member(0xb2))
         let relay = try Relay(test.loop, to: b.port)
@@ -170,7 +170,7 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         b.transport.setPeer(a.id, urls: [a.url])
         #expect(test.run { a.hasStreams(to: b) && b.hasStreams(to: a) })
         #expect(a.gone.isEmpty && b.gone.isEmpty)
-        // The relay still listens: it says nothing about the member behind it.
+        // The relay still accepts connections, so the member behind it is not known to be gone.
         b.transport.stop()
         #expect(test.run { relay.connections > 2 })
         #expect(a.gone.isEmpty)
@@ -233,13 +233,13 @@ private func everyKind(_ from: TestMember, _ to: TestMember) -> [Message] {
         b.removed = [MemberID(0x77)]
         strange.from = MemberID(0x77)
         a.transport.send([strange])
-        // A transferee's id in `from` is legal: only the removed and nobody are not.
+        // A transferee's ID in `from` is legal. Only removed members and ID 0 are rejected.
         strange.from = MemberID(0x78)
         strange.kind = .transferLeader
         a.transport.send([strange])
         #expect(test.run { b.messages.count == 1 })
         #expect(b.messages.first?.from == MemberID(0x78))
-        #expect(b.reports.contains { $0.contains("from nobody") } && b.reports.contains { $0.contains("removed member") })
+        #expect(b.reports.contains { $0.contains("has no sender") } && b.reports.contains { $0.contains("removed member") })
     }
 
     @Test func `an owner may drop the member from inside a message`() throws {

@@ -1,4 +1,4 @@
-// What the access log tells of calls to a member, and what it does not.
+// Which calls and keys the access log records.
 
 import GRPC
 import JSON
@@ -19,7 +19,7 @@ import Transport
         func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
     }
 
-    /// A member alone, whose log is read when all is said.
+    /// A single member whose access log is read after all calls have completed.
     private final class Bench {
         let folder = temporaryFolder("access")
         let loop: EventLoop
@@ -66,7 +66,7 @@ import Transport
             member.stop()
             let text = Process.read(folder + "/access.log")
             let bytes = try text.get()
-            #expect(!String(decoding: bytes, as: UTF8.self).contains("hidden"), "no value is ever told")
+            #expect(!String(decoding: bytes, as: UTF8.self).contains("hidden"), "values are never logged")
             return try bytes.split(separator: 0x0a).map { line in
                 let json = try JSONValue(parsing: Bytes(line))
                 let revision = json["revision"]?.int64.map { " \($0)" } ?? ""
@@ -84,7 +84,7 @@ import Transport
         RangeRequest(key: Bytes(key.utf8), rangeEnd: Bytes(end.utf8))
     }
 
-    @Test func `writes are told with what they changed`() throws {
+    @Test func `writes are logged with their effect`() throws {
         let bench = try Bench(AccessLog.Wanted())
         bench.call("/etcdserverpb.KV/Put", put("/a"))
         bench.call("/etcdserverpb.KV/Range", range("/a"))
@@ -107,7 +107,7 @@ import Transport
             ])
     }
 
-    @Test func `a prefix is about whatever touches it`() throws {
+    @Test func `a prefix filter matches every overlapping range`() throws {
         let bench = try Bench(AccessLog.Wanted(reads: true, writes: true, prefixes: [Bytes("/s/".utf8)]))
         for key in ["/r", "/s/1", "/s"] { bench.call("/etcdserverpb.KV/Put", put(key)) }
         for (key, end) in [("/s/1", ""), ("/a", "/b"), ("/a", "/s/"), ("/a", "/s0"), ("/s/5", "/s/6"), ("/a", "\0"), ("/t", "\0")] {
@@ -124,7 +124,7 @@ import Transport
             ])
     }
 
-    @Test func `keys that go with their lease are told`() throws {
+    @Test func `keys deleted with their lease are logged`() throws {
         let bench = try Bench(AccessLog.Wanted())
         bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
         for key in ["/a", "/b"] { bench.call("/etcdserverpb.KV/Put", put(key, lease: 7)) }
@@ -132,7 +132,7 @@ import Transport
         #expect(try bench.lines().last == #"LeaseRevoke [{"delete":"/a"},{"delete":"/b"}] 4 changed ok"#)
     }
 
-    @Test func `very many keys of a lease are noted while others go on`() throws {
+    @Test func `the keys of a large lease are logged incrementally`() throws {
         let keys = 2 * LongEntry.keysMin
         let bench = try Bench(AccessLog.Wanted(prefixes: [Bytes("/7".utf8)]))
         bench.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest(ttl: 600, id: 7))
@@ -153,7 +153,7 @@ import Transport
         var record = AccessRecord(.txn)
         var (page, lines, text) = (AccessPage(), AccessLines(), Bytes())
         record.caller = page.add(caller: [])
-        precondition(page.append(record, keys: keys.list), "it has room")
+        precondition(page.append(record, keys: keys.list), "the record fits")
         lines.append(page, to: &text)
         return String(String(decoding: text, as: UTF8.self).split(separator: "\"keys\":[")[1].prefix { $0 != "]" })
     }
@@ -187,8 +187,8 @@ import Transport
         #expect(admitted() == 10)
     }
 
-    /// Nobody has checked these when they are read.
-    @Test func `what a stranger sends is bounded`() throws {
+    /// The access log parses requests before they are validated.
+    @Test func `records of unvalidated requests are bounded`() throws {
         var nested = TxnRequest(success: [RequestOp(request: .requestPut(put("/deep")))])
         for _ in 0..<200 { nested = TxnRequest(success: [RequestOp(request: .requestTxn(nested))]) }
         #expect(text(nested.encoded().rawSpan) == #"{"more":1}"#)

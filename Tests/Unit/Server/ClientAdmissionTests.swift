@@ -10,12 +10,12 @@ import Testing
     private let folder = temporaryFolder("admission")
     private var file: String { folder + "/admitted" }
 
-    @Test func `without a file that is asked for everybody gets in`() {
+    @Test func `without an admission file every client is admitted`() {
         #expect(ClientAdmission("").isOpen)
         #expect(ClientAdmission("").admits(nil, from: "10.0.0.9"))
     }
 
-    @Test func `those it names and this host, until it is gone, and then for good`() throws {
+    @Test func `only listed and local clients are admitted until the file is removed`() throws {
         try KeyFile.write(Array("root\ncovey-health\n".utf8), to: file, mode: 0o644)
         let admission = ClientAdmission(file)
         for (name, remote, gets) in [

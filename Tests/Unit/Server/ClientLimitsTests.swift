@@ -28,7 +28,7 @@ import Testing
     @Test func `large reads are counted through the JSON gateway, and for the keys of a lease`() throws {
         let loop = try EventLoop()
         let member = try LoopbackMember(loop, limits: try ClientLimitRules(["* reads=1"]))
-        // More than sockets hold for somebody who does not read.
+        // More than the socket buffers hold for a client that does not read.
         for number in 0..<24 { member.call(RPC.KV.put, PutRequest(key: [7, UInt8(number)], value: Bytes(repeating: 7, count: 1 << 20))) }
         member.call(RPC.Lease.leaseGrant, LeaseGrantRequest(ttl: 600, id: 7))
         for group in 0...UInt8(ClientAPI.listedAtOnceMax / 100) {
@@ -53,12 +53,12 @@ import Testing
         "batch", "requests=1", "batch requests", "batch requests=0", "batch requests=-1", "batch bytes=20Q", "batch speed=1",
         "batch requests=",
     ])
-    func `what is no limit is refused`(entry: String) {
+    func `an invalid limit is rejected`(entry: String) {
         #expect(throws: ClientLimitRules.Misread.self) { try ClientLimitRules([entry]) }
         #expect(throws: ClientLimitRules.Misread.self) { try ClientLimitRules(["* requests=1", "* bytes=1"]) }
     }
 
-    @Test func `who asks too much is told a code that clients retry`() throws {
+    @Test func `a client over its limit gets a retryable status`() throws {
         let loop = try EventLoop()
         let member = try LoopbackMember(loop, limits: try ClientLimitRules(["127.0.0.1 requests=3"]))
         for _ in 0..<5 { member.call(RPC.KV.put, PutRequest(key: [1])) }

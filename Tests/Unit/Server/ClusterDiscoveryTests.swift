@@ -1,4 +1,4 @@
-// Parses the answers of discovery services. Tests/Integration/discovery.py tests discovery as a whole.
+// Parses the responses of discovery services. Tests/Integration/discovery.py tests discovery as a whole.
 
 import Primitives
 import Testing
@@ -20,9 +20,9 @@ import Testing
             revision: nil)
     }
 
-    // MARK: Who is the cluster
+    // MARK: Choosing the members
 
-    @Test func `the first by the revision that created them are the cluster`() throws {
+    @Test func `the first members by create revision form the cluster`() throws {
         let all = Seen(
             size: 2,
             members: [
@@ -36,12 +36,12 @@ import Testing
         #expect(!seen(2, ["a=http://a:1"]).isFull)
     }
 
-    @Test func `one name for two members is refused, and what is no URL`() {
+    @Test func `duplicate names and invalid URLs are rejected`() {
         #expect(throws: Failure.duplicateName) { try seen(2, ["a=http://a:1", "a=http://b:1"]).cluster() }
         #expect(throws: Failure.duplicateName) { try seen(1, ["a=http://a:1,b=http://b:1"]).cluster() }
         #expect(throws: Failure.invalidURL) { try seen(2, ["a=http://a:1", "rubbish"]).cluster() }
         #expect(throws: Failure.invalidURL) { try seen(1, ["a=http://a"]).cluster() }
-        // Who comes too late may be called what he likes.
+        // Entries beyond the cluster size are not validated.
         #expect(throws: Never.self) { try seen(1, ["a=http://a:1", "a=rubbish"]).cluster() }
     }
 

@@ -8,7 +8,7 @@ import Testing
     private static let leader = MemberID(1)
     private static let own = StoreHash(hash: 77, compactRevision: 10, revision: 20)
 
-    /// What members 2, 3... said: a hash, nil for no answer.
+    /// The hashes of members 2, 3, ...; nil for no response.
     private static func rule(_ hashes: UInt32?...) -> CompactionHashRule {
         CompactionHashRule(
             leader: leader, own,
@@ -47,7 +47,7 @@ import Testing
         #expect(rule.verdict == verdict, "\(name)")
     }
 
-    @Test func `a hash since another compaction says nothing`() {
+    @Test func `a hash with another compact revision is skipped`() {
         let rule = CompactionHashRule(
             leader: Self.leader, Self.own,
             [(MemberID(2), .hash(99, compactRevision: 9)), (MemberID(3), .hash(77, compactRevision: 10))])
@@ -73,9 +73,9 @@ import Testing
             // 3.5.1 leaves out what is zero.
             (200, #"{"header":{"revision":12}}"#, 0, 0, nil),
             (400, "mvcc: required revision has been compacted\n", 0, 0, "mvcc: required revision has been compacted"),
-            (200, "<html>", 0, 0, "the answer is not JSON"),
+            (200, "<html>", 0, 0, "the response is not JSON"),
         ] as [(Int, String, UInt32, Int64, String?)])
-    func `what a member answers is a hash or a reason`(
+    func `a peer's response is parsed as a hash or an error`(
         status: Int, body: String, hash: UInt32, compactRevision: Int64, reason: String?
     ) {
         switch CorruptionCheck.hash(in: PeerResponse(status: status, cluster: nil, body: Bytes(body.utf8))) {

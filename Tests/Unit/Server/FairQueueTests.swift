@@ -6,7 +6,7 @@ import Testing
 @Suite struct FairQueueTests {
     private func origin(_ host: String, _ connection: Int32) -> FairQueue<String>.Origin { .init(host: host, connection: connection) }
 
-    @Test func `hosts take turns, and the connections of a host`() {
+    @Test func `hosts and their connections are served round-robin`() {
         var queue = FairQueue<String>(countMax: 100)
         for number in 1...4 { #expect(queue.append("a1.\(number)", from: origin("a", 1)) == nil) }
         _ = queue.append("a2.1", from: origin("a", 2))
@@ -17,7 +17,7 @@ import Testing
         #expect(queue.count == 0)
     }
 
-    @Test func `without room the last of who has most goes`() {
+    @Test func `overflow evicts the newest element of the busiest host`() {
         var queue = FairQueue<String>(countMax: 4)
         for number in 1...4 { #expect(queue.append("a\(number)", from: origin("a", 1)) == nil) }
         #expect(queue.append("b1", from: origin("b", 2)) == "a4")

@@ -1,4 +1,4 @@
-// A complete member in a folder of its own, without a network.
+// A complete member in a directory of its own, without a network.
 
 import Linux
 import Primitives
@@ -15,7 +15,7 @@ import Testing
         func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
     }
 
-    /// Starts the member, proposes what is given past all checks, and returns why it stopped.
+    /// Starts the member, proposes `data` without validation, and returns why the member stopped.
     private func run(_ folder: String, proposing data: Bytes?) throws -> (reason: String, needsHelp: Bool, applied: LogIndex) {
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)

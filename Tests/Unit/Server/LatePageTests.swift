@@ -1,4 +1,4 @@
-// Large pages that are asked for at once.
+// Concurrent large ranges.
 
 import CoveyClient
 import Linux
@@ -10,7 +10,7 @@ import Testing
 @testable import Daemon
 
 @Suite struct LatePageTests {
-    @Test func `one large page does not wait for all others, and neither does anybody else`() throws {
+    @Test func `concurrent large ranges are spread over loop iterations`() throws {
         let loop = try EventLoop()
         let one = try LoopbackMember(loop)
         one.then { member in
@@ -29,6 +29,6 @@ import Testing
         }
         one.run { loop.stop() }
         #expect(one.statuses.filter { !$0.isOK }.isEmpty)
-        #expect(before == 13 && most < 8, "\(most) of \(before) in one turn")
+        #expect(before == 13 && most < 8, "\(most) of \(before) in one iteration")
     }
 }

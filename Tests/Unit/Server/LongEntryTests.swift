@@ -1,4 +1,4 @@
-// Entries that delete or count very many keys. They are applied in slices, and nobody may notice more of that than the wait.
+// Entries that delete or count many keys are applied incrementally, which clients must not be able to observe except as latency.
 
 import CoveyClient
 import GRPC
@@ -50,7 +50,7 @@ import Testing
     }
 
     @Test(arguments: Way.allCases)
-    func `others go on while very many keys are deleted, and see all of them or none`(way: Way) throws {
+    func `reads during a large delete see all of its keys or none`(way: Way) throws {
         let loop = try EventLoop()
         let one = try filled(loop, way)
         let member = one.member
@@ -76,8 +76,8 @@ import Testing
         #expect(!member.state.lessor.hasKeys)
     }
 
-    /// A pass that never asks whether it should rest would make one turn long, and nothing else would show it.
-    @Test func `each pass over the keys of a lease can rest`() throws {
+    /// A pass without yield points would block the loop, and no other test would detect it.
+    @Test func `each pass over the keys of a lease can yield`() throws {
         let loop = try EventLoop()
         let one = try filled(loop, .lease)
         let passes = RestingPasses(one.member)
@@ -86,7 +86,7 @@ import Testing
     }
 
     @Test(arguments: [false, true])
-    func `keys below a new quota are counted while others go on`(inTransaction: Bool) throws {
+    func `keys below a new quota are counted incrementally`(inTransaction: Bool) throws {
         let loop = try EventLoop()
         let one = try filled(loop, nil)
         let member = one.member
@@ -110,7 +110,7 @@ import Testing
         #expect(member.quotas.quotas == counted.quotas)
     }
 
-    @Test func `who watches is told of all deletions, and others go on meanwhile`() throws {
+    @Test func `watchers receive all deletions incrementally`() throws {
         let loop = try EventLoop()
         let one = try filled(loop, .delete)
         let hub = one.member.hub
@@ -126,7 +126,7 @@ import Testing
             guard count(member) == 0 else { return }
             slicesAfter += 1
             guard applied == 0 else { return }
-            // The client has its answer, and may ask for a snapshot.
+            // The client has its response, and may request a snapshot.
             applied = member.state.appliedIndex
             member.whenStored { stored = StateMachine.appliedIndex(in: member.store.view()) }
         }
@@ -140,7 +140,7 @@ import Testing
         #expect(hub.eventsDelivered == UInt64(2 * Self.keys))
     }
 
-    @Test func `a member that ends meanwhile finishes it first`() throws {
+    @Test func `a stopping member finishes the long entry first`() throws {
         let loop = try EventLoop()
         let one = try filled(loop, .delete)
         var wasUnderWay = false

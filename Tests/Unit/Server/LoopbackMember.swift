@@ -1,4 +1,4 @@
-// A member alone, whose client reaches it over loopback on the same loop, so that a test is over when the loop ends.
+// A single member with a client that connects over loopback on the same loop, so that a test is over when the loop ends.
 
 import CoveyClient
 import GRPC
@@ -27,7 +27,7 @@ final class LoopbackMember {
         func ended(_ result: CallResult) { done(result.status) }
     }
 
-    /// An answer through the JSON gateway. What is no success has its text as the message.
+    /// A response from the JSON gateway. For an error, the body becomes the status message.
     private final class Page: HTTP1ResponseHandler {
         let done: (GRPCStatus) -> Void
         private var status = 0
@@ -49,7 +49,7 @@ final class LoopbackMember {
     private let client: ConnectionPool
     private let gateway: Gateway
     private let pages: HTTP1Client
-    /// They do not read what they are told.
+    /// The sockets of clients that never read their responses.
     private var silent: [Int32] = []
     private var steps: [(_ done: @escaping (GRPCStatus) -> Void) -> Void] = []
     private(set) var statuses: [GRPCStatus] = []
@@ -105,7 +105,7 @@ final class LoopbackMember {
         }
     }
 
-    /// The same by somebody who never reads the answer. It counts as done when it is sent.
+    /// Posts a request without ever reading the response. The step completes when the request is sent.
     func postAndSleep(_ path: String, _ body: String) {
         steps.append { [unowned self] done in
             let text = Bytes("POST \(path) HTTP/1.1\r\nHost: a\r\nContent-Length: \(body.utf8.count)\r\n\r\n\(body)".utf8)

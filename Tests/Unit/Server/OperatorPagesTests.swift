@@ -6,13 +6,13 @@ import Transport
 
 @testable import Daemon
 
-/// Which clients still use certificates of an authority, and who may ask for that list.
+/// Which clients still use certificates of a CA, and who may ask for that list.
 @Suite struct OperatorPagesTests {
     private func certificate(_ subject: String, _ authority: String, notAfter: Int64 = 900) -> ShownCertificate {
         ShownCertificate(subject: subject, issuer: authority, authority: authority, notAfter: notAfter)
     }
 
-    @Test func `a client is one entry however often it renews, as long as it comes and after that`() {
+    @Test func `a client stays one entry across certificate renewals and disconnects`() {
         var clients = ClientCertificates(since: 100)
         let first = clients.began(certificate("CN=app", "CN=old"), from: "10.0.0.9", at: 110)
         let second = clients.began(certificate("CN=app", "CN=old", notAfter: 950), from: "10.0.0.9", at: 120)
@@ -27,7 +27,7 @@ import Transport
         #expect(clients.completeSince == 100)
     }
 
-    @Test func `a full table says from when on it knows everybody`() {
+    @Test func `a full table reports since when it is complete`() {
         var clients = ClientCertificates(since: 0)
         let most = ClientCertificates.entriesMax
         let numbers = (0..<most).map { clients.began(certificate("CN=\($0)", "CN=ca"), from: "h", at: Int64($0))! }
@@ -50,7 +50,7 @@ import Transport
         return pages.answer(HTTPRequest(method: method, target: path, body: Array(body.utf8)), peer)
     }
 
-    @Test func `only the user root is told`() throws {
+    @Test func `only root may list client certificates`() throws {
         let pages = OperatorPages(now: { 500 })
         _ = pages.began(certificate("CN=app", "CN=old"), from: "[fd00::9]:41234")
         for (name, isHost) in [(nil, false), ("app", false), ("root", true)] as [(String?, Bool)] {
@@ -64,7 +64,7 @@ import Transport
         #expect(ask(pages, "root", "/covey/else").status == 404 && ask(pages, "root", method: "POST", "/covey/clients").status == 405)
     }
 
-    @Test func `what clients ask of several members is one list, the busiest first`() throws {
+    @Test func `client load from several members is merged, busiest first`() throws {
         let pages = OperatorPages(now: { 500 })
         var busy = BusyClients()
         func look(_ nanoseconds: UInt64, _ loads: [(String, calls: UInt64)]) throws {
@@ -84,7 +84,7 @@ import Transport
         #expect(ask(pages, "app", BusyClients.path).status == 403)
     }
 
-    @Test func `the format is told, and raised on demand`() {
+    @Test func `the storage format is reported and raised on request`() {
         let pages = OperatorPages(now: { 500 })
         #expect(ask(pages, "root", "/covey/storage-format").status == 409, "there is no member yet")
         var current = 1

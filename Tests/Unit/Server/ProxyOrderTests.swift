@@ -9,13 +9,13 @@ import Testing
 
     private func turns(_ order: inout ProxyOrder, _ count: Int) -> [Int?] { (0..<count).map { _ in order.next(without: []) } }
 
-    @Test func `equals take turns`() {
+    @Test func `equal targets are chosen round-robin`() {
         var it = order([(0, 0), (0, 0), (0, 0)])
         let taken = turns(&it, 6)
         #expect(taken == [0, 1, 2, 0, 1, 2])
     }
 
-    @Test func `weights say how often, priorities who at all`() {
+    @Test func `priority selects the targets and weight their share`() {
         var it = order([(1, 3), (1, 1), (2, 100)])
         let taken = turns(&it, 8)
         #expect(taken.filter { $0 == 0 }.count == 6)
@@ -24,7 +24,7 @@ import Testing
         #expect(last == 2)
     }
 
-    @Test func `one that is down is asked only when all are`() {
+    @Test func `a target that is down is tried only when all are down`() {
         var it = order([(0, 0), (0, 0)])
         let news = [it.isDown(0), it.isDown(0)]
         #expect(news == [true, false])

@@ -1,4 +1,4 @@
-// Quotas at a member: refused before anything is proposed, together with what is on its way.
+// Prefix quotas are enforced before proposing, and count in-flight writes.
 
 import GRPC
 import Linux
@@ -32,7 +32,7 @@ import Transport
         let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())
         member.start(nil)
 
-        /// All in one turn.
+        /// All in one loop iteration.
         func ask(_ calls: [(String, Bytes)]) -> [GRPCStatus?] {
             var answers = [GRPCStatus?](repeating: nil, count: calls.count)
             var left = calls.count

@@ -1,4 +1,4 @@
-// Counts how often long entries offer to rest. That depends only on the work, and not on how long it takes on this machine.
+// Counts the yield points that long entries reach. The count depends only on the work, not on the machine's speed.
 
 import MVCC
 import StateMachine
@@ -18,6 +18,6 @@ final class RestingPasses {
         }
     }
 
-    /// How many passes over so many keys that amounts to.
+    /// The number of passes over `keys` keys that this count corresponds to.
     func over(keys: Int) -> Int { (offers + 1) * Breather.itemsMost / keys }
 }

@@ -3,7 +3,7 @@ import Testing
 @testable import Daemon
 
 @Suite struct SlowRequestTests {
-    @Test func `when everything is slow some of it is told, and how much was not`() {
+    @Test func `slow request logs are rate-limited and count suppressed lines`() {
         var limit = SlowRequestLimit()
         let second: UInt64 = 1_000_000_000
         let told = (0..<1_000).map { limit.admit(at: 7 * second + UInt64($0)) }

@@ -17,7 +17,7 @@ import Transport
         func matches(_ password: Bytes, hash: Bytes) -> Bool { false }
     }
 
-    /// A client that takes nothing.
+    /// A client that never reads.
     private final class Deaf: StreamOutlet {
         var waiting = 0
         var asked = 0
@@ -40,7 +40,7 @@ import Transport
         var queuedBytes: Int { waiting }
     }
 
-    @Test func `a client that takes nothing is given up, and the store is free of it`() throws {
+    @Test func `a client that stops reading is disconnected and its store view released`() throws {
         let folder = temporaryFolder("snapshot-stream")
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)
@@ -53,7 +53,7 @@ import Transport
 
         let outlet = Deaf()
         var status: GRPCStatus?
-        // The thread that made the pieces lets go of them in its own time.
+        // The scan thread releases the image asynchronously.
         func waitForStore() {
             if member.store.openReads == 0 { loop.stop() } else { loop.schedule(after: 1_000_000, waitForStore) }
         }
@@ -62,7 +62,7 @@ import Transport
             waitForStore()
         }
         let stream = SnapshotStream(api, .inner, outlet)
-        // A transport also tells of room that nobody has asked for. That must not make more pieces.
+        // A transport may call `writable` spuriously. That must not produce more chunks.
         outlet.began = { [unowned stream] in for _ in 0..<3 { stream.writable() } }
         var left = 4
         for number in 0..<left {

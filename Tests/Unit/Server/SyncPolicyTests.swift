@@ -13,7 +13,7 @@ import Testing
         }
     }
 
-    @Test func `several slow syncs send the work away, quick ones between them do not hide them`() {
+    @Test func `several slow syncs move syncing to the background despite fast ones in between`() {
         var policy = SyncPolicy()
         for _ in 0..<4 {
             policy.note(4_000_000)
@@ -24,7 +24,7 @@ import Testing
         #expect(policy.inBackground)
     }
 
-    @Test func `one that stands out is enough, and the way back needs quick ones in a row`() {
+    @Test func `one very slow sync is enough, and only consecutive fast ones move syncing back`() {
         var policy = SyncPolicy()
         policy.note(25_000_000)
         #expect(policy.inBackground)

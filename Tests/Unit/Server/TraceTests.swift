@@ -122,6 +122,6 @@ import Transport
         let parts = found.filter { $0.parent == put.id }.map(\.name)
         #expect(parts.contains("log") && parts.contains("apply"), "\(parts)")
         for call in [1, 3] { #expect(found.contains { $0.name == "range" && $0.parent == calls[call].id }) }
-        #expect(!String(decoding: collected[0], as: UTF8.self).contains("hidden"), "values are never told")
+        #expect(!String(decoding: collected[0], as: UTF8.self).contains("hidden"), "values are never traced")
     }
 }

@@ -3,14 +3,14 @@ import Testing
 @testable import Daemon
 
 @Suite struct TurnTimesTests {
-    @Test func `turns are counted by the bound that they did not exceed`() {
+    @Test func `iterations are counted in histogram buckets`() {
         var turns = TurnTimes()
         for took: UInt64 in [0, 1_000_000, 1_000_001, 2_000_000, 10_000_000, 10_000_001, 60_000_000_000] { _ = turns.end(took) }
         #expect(turns.counts == [2, 2, 0, 1, 1] + [UInt64](repeating: 0, count: 8) + [1])
         #expect(turns.longest == 60_000_000_000)
     }
 
-    @Test func `what took long in this turn is told with it, the longest first`() {
+    @Test func `the slow parts of an iteration are reported, longest first`() {
         var turns = TurnTimes()
         turns.note("short", 1_000)
         turns.note("long", 20_000_000)
@@ -25,7 +25,7 @@ import Testing
         #expect(turns.end(500_000_000).map(\.what) == (23...30).reversed().map { "\($0)" })
     }
 
-    @Test func `turns of more than ten milliseconds are told, without filling the log`() {
+    @Test func `iterations over ten milliseconds are logged with a rate limit`() {
         var long = LongTurns()
         let (millisecond, second): (UInt64, UInt64) = (1_000_000, 1_000_000_000)
         let turns: [(took: UInt64, at: UInt64)] = [

@@ -1,5 +1,5 @@
-// Who asked for which key. While it is off nothing of this exists: `ClientAPI+Access` puts it around the methods when it is on. Of a call
-// it takes a copy of the keys and some numbers; lines are made and written by another thread, some milliseconds later.
+// The access log records which client accessed which keys. When it is enabled, it wraps the RPC handlers; when it is disabled, it costs
+// nothing. The main thread only copies each call's keys and counters. Another thread formats and writes the lines a few milliseconds later.
 
 import GRPC
 import Linux
@@ -10,7 +10,7 @@ import Telemetry
 import Transport
 
 package final class AccessLog {
-    /// Which calls are told.
+    /// Selects the calls to record.
     package struct Wanted: Sendable, Equatable {
         package var reads: Bool
         package var writes: Bool
@@ -23,7 +23,7 @@ package final class AccessLog {
             self.prefixes = prefixes
         }
 
-        /// Whether a key, or some key of a range, is below a prefix. `end`: as in requests, empty for one key, a zero byte for no end.
+        /// Whether a key or range overlaps one of the prefixes. `end` is as in requests: empty for one key, a zero byte for no upper bound.
         package func touches(_ key: RawSpan, _ end: RawSpan) -> Bool {
             if prefixes.isEmpty { return true }
             return prefixes.contains { prefix in
@@ -38,7 +38,7 @@ package final class AccessLog {
     }
 
     package struct Settings: Sendable, Equatable {
-        /// A file, or the journal; empty: it is off.
+        /// A file path or the journal. Empty disables the log.
         package var output = ""
         package var wanted = Wanted()
         package var rotation = LogRotation()
@@ -46,11 +46,11 @@ package final class AccessLog {
         package init() {}
     }
 
-    /// What was answered is on its way to the disk after this time.
+    /// How long a record is buffered before it is handed to the writer thread.
     private static let delay: UInt64 = 50_000_000
 
     let wanted: Wanted
-    /// Whose calls are told.
+    /// Identifies the callers and provides the store's revision.
     unowned var api: ClientAPI?
     private let loop: EventLoop
     private let writer: AccessWriter
@@ -60,7 +60,7 @@ package final class AccessLog {
     package private(set) var omittedRefusals = 0
     private var reportedRefusals = 0
     private var isFlushScheduled = false
-    /// The clocks, as of the turn in which something was answered last.
+    /// Clock readings, cached for the loop iteration in which the last call completed.
     private var turn: UInt64 = 0
     private var monotonic: UInt64 = 0
     private var wall: UInt64 = 0
@@ -73,17 +73,18 @@ package final class AccessLog {
         writer = try AccessWriter(to: settings.output, settings.rotation)
     }
 
-    /// Records the disk did not take in time.
+    /// The number of records dropped because the disk was too slow.
     package var lostCount: Int { writer.lostCount }
 
-    /// Nil when nothing of it is wanted. `isEarly`: the keys are known only in the end. `read`: finds them in the request.
+    /// Starts a record, or returns nil if the filter matches none of the keys. `isEarly`: the keys are only known when the call completes.
+    /// `read` extracts the keys from the request.
     func note(
         _ method: AccessedMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
         _ read: (inout AccessedKeys) -> Void = { _ in }
     ) -> AccessNote? {
         guard let note = notes.open(isEarly: isEarly, read) else { return nil }
         let call = reply.call ?? caller.call
-        // Asked once for each connection.
+        // The peer's identity is resolved once per connection.
         if let call, notes.isStranger(call) { notes.introduce(call, api?.server.peer(of: call)) }
         notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
         return note
@@ -107,7 +108,7 @@ package final class AccessLog {
             monotonic = Linux.Clock.monotonic()
             wall = Linux.Clock.wall()
         }
-        // A token that means nothing names nobody; that it was refused is in the outcome.
+        // An invalid token yields no user name. The outcome field shows the rejection.
         let user = notes.claim(note).flatMap { api.state.auth.isEnabled ? try? api.identify($0).user : nil } ?? []
         let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
         if let failure, isRefusal(failure, of: notes.claim(note), api) {
@@ -137,7 +138,7 @@ package final class AccessLog {
         return false
     }
 
-    /// Keys that go with their lease: which they are is known when they are gone.
+    /// Adds the keys deleted with a lease, which are only known after the deletion.
     func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
         if notes.hasKeys(note) { return }
         for change in kv.changes {
@@ -148,11 +149,11 @@ package final class AccessLog {
 
     private func scheduleFlush() {
         isFlushScheduled = true
-        // Not weakly: whoever was ever referred to so is slow to hold for the rest of its life, and this is held for each call.
+        // Captures strongly: a weak reference permanently slows down retaining an object, and this one is retained for every call.
         loop.schedule(after: Self.delay) { [self] in flush() }
     }
 
-    /// While the disk is busy, calls gather on one page: many that are nearly empty would take as much memory as full ones.
+    /// While the writer is busy, records accumulate in one page, because a nearly empty page takes as much memory as a full one.
     private func flush() {
         isFlushScheduled = false
         guard !notes.page.isEmpty else { return }
@@ -168,7 +169,7 @@ package final class AccessLog {
         writer.write(page)
     }
 
-    /// Nothing is added any more.
+    /// Flushes and closes the log. No record may be added afterwards.
     package func finish() {
         handOver()
         writer.finish()

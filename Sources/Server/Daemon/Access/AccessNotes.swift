@@ -1,11 +1,11 @@
-// Calls that the access log will tell of, from the question to the answer, and who asked. A member may answer 100,000 calls in a second:
-// places in a table are used again and again, so that none of them takes new memory or counts a reference.
+// Tracks in-flight calls and their callers for the access log. A member may serve 100,000 calls per second, so table slots are reused and a
+// call needs no allocation or reference counting.
 
 import Primitives
 import Telemetry
 import Transport
 
-/// Stands for a call in `AccessNotes` until it is answered.
+/// A handle to an in-flight call in `AccessNotes`.
 package struct AccessNote {
     fileprivate var place: Int32
 }
@@ -16,7 +16,7 @@ struct AccessNotes {
         var keys: AccessedKeys
         var started: UInt64 = 0
         var caller = 0
-        /// Who says to be whom, when that may matter for the name of a user.
+        /// The caller's unverified credentials, kept if they may determine the user name.
         var claim: Caller?
     }
 
@@ -29,7 +29,7 @@ struct AccessNotes {
 
     init(_ wanted: AccessLog.Wanted) { self.wanted = wanted }
 
-    /// Nil when it asks for no key that is wanted. `isEarly`: the keys are known only in the end.
+    /// Returns nil if the filter matches none of the call's keys. `isEarly`: the keys are only known when the call completes.
     mutating func open(isEarly: Bool, _ read: (inout AccessedKeys) -> Void) -> AccessNote? {
         var place = free.popLast() ?? -1
         if place < 0 {
@@ -52,7 +52,7 @@ struct AccessNotes {
         callers.wait(entries[place].caller)
     }
 
-    /// Whether somebody must be asked who it is, with `introduce` for the answer.
+    /// Whether the call's connection is not registered yet. Register it with `introduce`.
     func isStranger(_ call: Call) -> Bool { callers.find(call) == nil }
     mutating func introduce(_ call: Call, _ peer: PeerIdentity?) { callers.add(call, peer) }
 
@@ -63,13 +63,13 @@ struct AccessNotes {
         entries[Int(note.place)].keys.add(verb, key, key.extracting(first: 0))
     }
 
-    /// Puts the call on the page; false when the page is full.
+    /// Appends the call's record to the page. Returns false if the page is full.
     mutating func write(
         _ note: AccessNote, answerBytes: Int, revision: Int64, isChange: Bool, monotonic: UInt64, wall: UInt64, user: Bytes, failure: Bytes
     ) -> Bool {
         let place = Int(note.place)
         var record = entries[place].record
-        // A change has the size of what was asked for, a read that of its answer.
+        // A write is logged with the size of its request, a read with the size of its response.
         if record.byteCount == 0 { record.byteCount = answerBytes }
         record.revision = revision
         record.isChange = isChange
@@ -95,16 +95,16 @@ struct AccessNotes {
     }
 }
 
-/// Who is at the other end of which connection, as lines have it.
+/// The formatted identity of the client on each connection.
 private struct AccessCallers {
     private struct Entry {
-        /// The server's number for the connection, which no other one gets.
+        /// The server's unique serial number for the connection.
         var connection: UInt64 = 0
         var text: Bytes
-        /// The last page on which the text stands, and which of its callers it is there.
+        /// The last page that contains `text`, and its index among that page's callers.
         var page = 0
         var number = 0
-        /// Calls that are not answered yet: they are told even when their connection is gone.
+        /// In-flight calls. They are logged even if their connection has closed.
         var waiting = 0
         var isGone = false
     }
@@ -112,7 +112,7 @@ private struct AccessCallers {
     static let thisMember = 0, unknown = 1
     private var entries = ["this member", ""].map { Entry(text: AccessLines.caller(certificate: nil, address: $0)) }
     private var free: [Int] = []
-    /// By the place of the connection in the server's table. One that is gone stays until another one has its place.
+    /// Indexed by the connection's slot in the server's table. A closed connection's entry stays until the slot is reused.
     private var places: [Int] = []
 
     func find(_ call: Call) -> Int? {

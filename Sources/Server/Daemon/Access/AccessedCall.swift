@@ -1,4 +1,5 @@
-// A call of which the access log has taken a note, and whose answer goes another way than over gRPC, or to others as well.
+// Completes an access log record for a call that is not a plain gRPC reply: a gateway call, an internal call, or one with other
+// interceptors.
 
 import GRPC
 import MVCC

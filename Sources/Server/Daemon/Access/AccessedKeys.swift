@@ -1,5 +1,5 @@
-// Which keys a request is about, as far as the access log is to tell it. Requests are read here before anybody has checked them, so
-// the depth is bounded, by the limit beyond which the server refuses a transaction.
+// Extracts the keys that the access log records from a request. The request has not been validated yet, so recursion is bounded by the
+// server's nesting limit for transactions.
 
 import Primitives
 import Protobuf
@@ -8,12 +8,12 @@ import Telemetry
 struct AccessedKeys {
     let wanted: AccessLog.Wanted
     private(set) var list = AccessKeys()
-    /// How many are wanted, shown or not.
+    /// The number of keys that match the filter, including those truncated from the line.
     private(set) var count = 0
 
     init(_ wanted: AccessLog.Wanted) { self.wanted = wanted }
 
-    /// For another request.
+    /// Resets the list for the next request.
     mutating func removeAll() {
         list.removeAll()
         count = 0
@@ -26,13 +26,13 @@ struct AccessedKeys {
         count += 1
     }
 
-    /// Of all keys.
+    /// Adds the range that covers all keys.
     mutating func addEverything(_ verb: AccessKeys.Verb) {
         let zero: Bytes = [0]
         add(verb, zero.rawSpan, zero.rawSpan)
     }
 
-    // What does not decode is refused by whoever serves it, and names no key.
+    // A malformed request contributes no keys. Its handler rejects it.
 
     mutating func range(_ message: RawSpan) {
         guard let request = try? RangeRequestView(decoding: message) else { return }
@@ -49,8 +49,8 @@ struct AccessedKeys {
         add(.delete, request.key, request.rangeEnd)
     }
 
-    /// Of both branches: which one is taken is known only when it is applied. Compares come last, so that they do not displace
-    /// operations when a line is full.
+    /// Adds the keys of both branches, because the branch taken is only known at apply time. Compares come last, so that they do not
+    /// displace operations when a line is full.
     mutating func txn(_ message: RawSpan) {
         if !walk(message, .operations, depth: 1), let normalized = try? TxnRequest(decoding: message).encoded() {
             // The server executes such a request as it is after decoding, which merges repeated fields. A view sees only the last.

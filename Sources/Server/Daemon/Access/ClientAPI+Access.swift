@@ -1,4 +1,4 @@
-// Puts the access log around the methods that touch keys. Without a log they stay as they are.
+// Wraps the handlers of the methods that access keys, so that the access log records their calls.
 
 import GRPC
 import Primitives
@@ -8,7 +8,7 @@ import Telemetry
 import Transport
 
 extension ClientAPI {
-    /// Before methods are given to the transports.
+    /// Must run before the methods are registered with the transports.
     func tell(_ log: AccessLog) {
         log.api = self
         member.accessLog = log
@@ -26,7 +26,7 @@ extension ClientAPI {
             return (create.key.isEmpty ? [0] : create.key, create.rangeEnd)
         }
         if log.wanted.writes { followLeases(log) }
-        // These ask for keys themselves: in the name of whoever called them.
+        // Locks and elections make internal KV calls, which are attributed to the original caller.
         for (method, serve) in unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
             replace(method) { caller, message, reply in
                 var caller = caller
@@ -42,7 +42,7 @@ extension ClientAPI {
     ) {
         guard let serve = unary[path] else { unreachable("no method \(path)") }
         replace(path) { caller, message, reply in
-            // The server's own looks are nobody's.
+            // The server's internal calls are not logged.
             if caller.isInternal { return serve(caller, message, reply) }
             let byteCount = isRead ? 0 : message.byteCount
             guard let note = log.note(method, caller, reply, byteCount: byteCount, { read(&$0, message) }) else {
@@ -55,7 +55,7 @@ extension ClientAPI {
 
     // MARK: Leases
 
-    /// Keys that go because their lease was revoked, or has ended.
+    /// Records the keys deleted because their lease was revoked or expired.
     private func followLeases(_ log: AccessLog) {
         let revoke = RPC.Lease.leaseRevoke.path
         guard let serve = unary[revoke] else { unreachable("no method \(revoke)") }
@@ -70,7 +70,7 @@ extension ClientAPI {
 
     // MARK: Streams
 
-    /// What is asked for is told when it is asked, and whether that was allowed. What is sent is not counted.
+    /// Records each request on a stream when it arrives, and whether it was authorized. Response bytes are not counted.
     private func follow(
         stream path: String, _ method: AccessedMethod, _ log: AccessLog, for admission: Admission = .user,
         _ read: @escaping (RawSpan) -> (key: Bytes, end: Bytes)?

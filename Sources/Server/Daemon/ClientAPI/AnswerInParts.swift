@@ -1,4 +1,5 @@
-// Sends the large answer of a range as one message of a stream, in field 1: measured first, and then read at the pace of the client.
+// Sends a large range response as field 1 of a single stream message. The response is measured first, then read as fast as the client
+// consumes it.
 
 import GRPC
 import MVCC
@@ -6,12 +7,12 @@ import Primitives
 import Protobuf
 
 final class AnswerInParts: LongRead {
-    /// With more than this on its way to the client, the next piece waits.
+    /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
 
     private unowned let api: ClientAPI
     private let outlet: any StreamOutlet
-    /// Nil once it is sent.
+    /// The already encoded start of the response; nil once it is sent.
     private var beginning: Bytes?
     private var pieces: AnswerPieces?
     private var waitsForRoom = false

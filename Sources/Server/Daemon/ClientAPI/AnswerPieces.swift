@@ -1,7 +1,7 @@
-// The pieces of a large answer, in order, for whoever sends it. The member's thread only finds them in the index. To read pairs from the
-// store costs more than all the rest, and may wait for the disk, so other threads do it (`LongReads`), a few pieces ahead.
+// Produces the chunks of a large response in order. The main thread only locates the pairs in the index. Reading them from the store is the
+// dominant cost and may block on the disk, so reader threads (`LongReads`) do it a few chunks ahead.
 //
-//     member's thread    find 1 | find 2 | find 3, take 1 | find 4, take 2 | ...
+//     main thread        find 1 | find 2 | find 3, take 1 | find 4, take 2 | ...
 //     "ranges"                read 1   read 3           read 5
 //     "ranges"                         read 2           read 4
 
@@ -15,19 +15,19 @@ final class AnswerPieces {
     private unowned let api: ClientAPI
     private weak var owner: (any LongRead)?
     private let aheadMax: Int
-    /// Some of them are still being read.
+    /// Prefetched chunks. Some may still be in the hands of a reader thread.
     private var ahead = Deque<Piece>()
-    /// The memory of a piece that was sent.
+    /// The buffer of a sent chunk, kept for reuse.
     private var spare: Bytes = []
     private var isAwaited = false
 
     private final class Piece: @unchecked Sendable {
-        // Belongs to the thread that reads it until `isRead` is set, and then to the member's.
+        // Owned by the reader thread until `isRead` is set, then by the main thread.
         var bytes: Bytes = []
         var isRead = false
     }
 
-    /// Compactions keep the answer's revision until `owner` lets go of this.
+    /// Compaction preserves the response's revision until `owner` releases this object.
     init(_ api: ClientAPI, _ rest: AnswerRest, for owner: any LongRead, aheadMax: Int = 3) {
         self.api = api
         self.rest = rest
@@ -35,7 +35,7 @@ final class AnswerPieces {
         self.aheadMax = aheadMax
     }
 
-    /// Whether the last piece was taken.
+    /// Whether the last chunk was taken.
     var isFinished: Bool { ahead.isEmpty && rest.isFinished }
 
     /// Measures another part. True when `rest.bytesLeft` is known.
@@ -43,7 +43,7 @@ final class AnswerPieces {
         do throws(KeyValueError) { return try rest.measure(api.state.kv) } catch { throw GRPCStatus(error) }
     }
 
-    /// Nil while the next piece is being read; the owner is resumed when it is there. A piece may be empty.
+    /// Nil while the next chunk is being read; the owner is resumed when it is there. A chunk may be empty.
     func take() -> Bytes? {
         guard ahead.first?.isRead == true else {
             isAwaited = true
@@ -62,7 +62,7 @@ final class AnswerPieces {
         return piece
     }
 
-    /// Has as many pieces read as there is room for. `weightMax`: see `RangeOptions.weight`.
+    /// Starts reading chunks until `aheadMax` are prefetched. `weightMax`: see `RangeOptions.weight`.
     func readAhead(weightMax: Int, keysMax: Int = .max) throws(GRPCStatus) {
         while ahead.count < aheadMax, !rest.isFinished {
             let pairs: FoundPairs
@@ -79,13 +79,13 @@ final class AnswerPieces {
         }
     }
 
-    /// Gives the owner its turn as soon as `take` has something.
+    /// Resumes the owner as soon as the next chunk is available.
     func resumeWhenRead() {
         isAwaited = ahead.first?.isRead != true
         if !isAwaited, let owner { api.longReads.resume(owner) }
     }
 
-    /// A later piece is read into the same memory.
+    /// Recycles a sent chunk's buffer for a later read.
     func reuse(_ bytes: inout Bytes) {
         swap(&spare, &bytes)
         spare.removeAll(keepingCapacity: true)

@@ -22,7 +22,7 @@ extension ClientAPI {
         addReplicated(service + "RoleDelete", AuthRoleDeleteRequest.self)
         addReplicated(service + "RoleRevokePermission", AuthRoleRevokePermissionRequest.self)
         addReplicated(service + "RoleList", AuthRoleListRequest.self)
-        // All users may look at their own data. Who the user is, is decided when the entry is applied.
+        // Any user may read their own record. The permission is checked when the entry is applied.
         add(service + "UserGet", for: .user, AuthUserGetRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)

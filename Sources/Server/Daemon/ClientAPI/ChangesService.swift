@@ -1,5 +1,5 @@
-// Changes.Read returns everything stored since a revision, for the process that takes backups. The snapshot thread reads it. The
-// member's own thread thus spends no more on a thousand changes than a watcher would cost it for one.
+// Changes.Read returns everything stored since a revision, for the backup process. The scan thread reads the store, so a thousand changes
+// cost the main thread no more than one watch event.
 
 import GRPC
 import LMDB
@@ -10,14 +10,14 @@ import Protobuf
 import StateMachine
 
 extension ClientAPI {
-    /// The size of an answer. It may be larger by one revision, because revisions are never split.
+    /// The size of a response. It may be larger by one revision, because revisions are never split.
     private static let changesBytesMax = 1 << 20
 
     func addChanges() {
         add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let (store, current) = (member.store, state.kv.currentRevision)
-            // A reader that is up to date asks often.
+            // Fast path: an up-to-date reader polls often.
             if request.firstRevision > current {
                 return answer(reply, CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))
             }

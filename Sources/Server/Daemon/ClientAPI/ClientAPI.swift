@@ -16,13 +16,13 @@ package protocol StreamOutlet: AnyObject {
     func send(_ encode: (inout Bytes) -> Void) -> Int?
     func finish(_ status: GRPCStatus)
     func notifyWritable()
-    /// The connection's number, so that long work can be shared fairly. Below zero for the server itself.
+    /// The connection's number, used to schedule long work fairly. Negative for internal calls.
     var connection: Int32 { get }
     /// How many bytes wait for the peer.
     var queuedBytes: Int { get }
-    /// How much this transport takes in a short time. Larger messages should be sent in parts.
+    /// The largest chunk that this transport can process without blocking the loop. Larger messages should be sent in chunks.
     var pieceBytes: Int { get }
-    /// Sends the beginning of a message, of which so many bytes follow.
+    /// Sends the beginning of a message. `rest` more bytes follow through `sendRest`.
     func begin(rest: Int, _ encode: (inout Bytes) -> Void)
     func sendRest(_ part: RawSpan)
 }
@@ -66,7 +66,7 @@ package final class ClientAPI {
     /// The size of the requests that wait in `later`.
     var waitingBytes = 0
 
-    /// `accessLog`: where it is told who asks for which key; nil: nowhere. `tracer`: the same for traces.
+    /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
     package init(
         member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
         limits: ClientLimitRules = ClientLimitRules()
@@ -114,7 +114,7 @@ package final class ClientAPI {
 
     // MARK: Registration
 
-    /// Who may call a method. This is decided before anything else, even before the message is read.
+    /// Who may call a method. Checked first, before the request is decoded.
     enum Admission { case anyone, user, administrator }
 
     /// Which state a method sees; docs/spec/freshness.md lists it for every method.
@@ -138,11 +138,11 @@ package final class ClientAPI {
         }
     }
 
-    /// For what is put around methods that are there.
+    /// Replaces a registered handler with a wrapper around it.
     func replace(_ method: String, _ serve: @escaping Unary) { unary[method] = serve }
     func replace(stream method: String, _ open: @escaping Open) { streams[method] = open }
 
-    /// A unary method that judges its caller itself, by what is asked for.
+    /// Registers a unary method that authorizes its caller itself, depending on the request.
     func add<Message: WireMessage>(
         _ method: String, _ type: Message.Type, _ serve: @escaping (Caller, Message, Reply) throws(GRPCStatus) -> Void
     ) {
@@ -231,7 +231,7 @@ package final class ClientAPI {
         watchLeader()
     }
 
-    /// Hosts of the cluster are not limited: they look after it.
+    /// Applies the client's rate limits. The cluster's own hosts are exempt, because they manage the cluster.
     func overLimit(_ caller: Caller, _ call: Call) -> GRPCStatus? {
         guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
         let user = state.auth.isEnabled && caller.token != nil ? (try? identify(caller))?.user : nil
@@ -239,12 +239,12 @@ package final class ClientAPI {
         return limits?.take(client, bytes: server.takeTransferred(of: call), now: member.loop.now)
     }
 
-    /// The same for a call through the JSON gateway. The server's own reads are not limited.
+    /// `admitLargeRead` for a call through the JSON gateway. Internal reads are not limited.
     func admitLargeRead(_ caller: Caller) throws(GRPCStatus) {
         if let call = caller.call { try admitLargeRead(from: call.connection) }
     }
 
-    /// Called when an answer has turned out to be a large one, before anything of it is sent.
+    /// Called when a response has turned out to be a large one, before anything of it is sent.
     func admitLargeRead(from connection: Int32) throws(GRPCStatus) {
         guard let limits, let peer = server.peer(ofConnection: connection), !peer.isHost else { return }
         try limits.admitLargeRead(peer.commonName ?? peer.host, underWay: longReads.count(of: peer))
@@ -258,7 +258,7 @@ package final class ClientAPI {
 
     private var isRestricted: Bool { member.isLearner }
 
-    /// A learner may be behind without anybody noticing, so it answers only requests for local data.
+    /// A learner may lag unnoticed, so it only serves requests for local data.
     private func refusal(_ caller: Caller, _ method: String, _ message: RawSpan, isForLearners: Bool) -> GRPCStatus? {
         guard isForLearners else { return EtcdError.notSupportedForLearner }
         guard method == "/etcdserverpb.KV/Range" else { return nil }
@@ -268,9 +268,9 @@ package final class ClientAPI {
         return nil
     }
 
-    // MARK: Streams that ask for a leader
+    // MARK: Streams that require a leader
 
-    /// They end when there has been no leader for three election timeouts.
+    /// Ends these streams when there has been no leader for three election timeouts.
     private func watchLeader() {
         member.loop.schedule(after: member.settings.electionTimeout) { [tether] in tether.owner?.checkLeader() }
     }
@@ -325,7 +325,7 @@ package final class ClientAPI {
         return caller
     }
 
-    /// The header of answers that do not result from applying an entry.
+    /// The header of responses that do not result from applying an entry.
     func header(revision: Bool = true) -> ResponseHeader {
         var header = state.responseHeader
         if !revision { header.revision = 0 }
@@ -338,7 +338,7 @@ package final class ClientAPI {
 extension Caller {
     init(_ context: CallContext) {
         self.init()
-        // Somebody who breaks into a host that issues certificates for others does not become a user.
+        // A host certificate never identifies a user (except the agent's), so compromising an issuing host does not grant a user's rights.
         commonName = context.peer.isHost && context.peer.commonName != Self.ofAgents ? nil : context.peer.commonName
         if context.hasNoMetadata { return }
         token = (context.metadata("token") ?? context.metadata("authorization")).map(Caller.withoutBearer)
@@ -361,7 +361,7 @@ extension Caller {
 final class GRPCOutlet: StreamOutlet {
     private unowned let server: GRPCServer
     let call: Call
-    /// Who wants to know how the server ends it.
+    /// Observes the status with which the server ends the stream.
     var ended: ((GRPCStatus) -> Void)?
 
     init(_ server: GRPCServer, _ call: Call) {
@@ -387,7 +387,7 @@ private struct WeakStream {
     let outlet: GRPCOutlet
 }
 
-/// A stream that is refused. It ends at its first event, because the call is still being handed over when this object is made.
+/// A rejected stream. It ends at its first event, because the call is still being dispatched when this object is created.
 private final class RefusedStream: StreamHandler {
     private let outlet: GRPCOutlet
     private let status: GRPCStatus

@@ -1,9 +1,8 @@
-// Remembers which clients came to this member with a certificate, and which authority issued it. Before an authority is removed,
-// somebody must know that no client needs it any more, and only members can see that.
+// Tracks which clients connected to this member with a certificate, and which CA issued it. Before a CA is removed, the operator must know
+// that no client still depends on it, and only members can observe that.
 //
-// A client is a subject at an address, so a client that renews its certificate every hour remains one entry. The table is bounded.
-// When an entry is dropped, its time is kept: the table is complete only since then, and "nobody has come" is only claimed for that
-// time.
+// A client is a subject at an address, so a client that renews its certificate every hour remains one entry. The table is bounded. Evicting
+// an entry advances `completeSince`, and the absence of a client is only claimed from that time on.
 
 import JSON
 import Primitives
@@ -37,7 +36,7 @@ package struct ClientCertificates: Sendable {
 
     package init(since now: Int64) { completeSince = now }
 
-    /// Returns the entry's number; nil when there is no room because every entry has open connections.
+    /// Returns the entry's index; nil if the table is full and every entry has open connections.
     package mutating func began(_ certificate: ShownCertificate, from host: String, at now: Int64) -> Int? {
         let key = Key(authority: certificate.authority, subject: certificate.subject, host: host)
         if let place = places[key] {
@@ -79,13 +78,13 @@ package struct ClientCertificates: Sendable {
         completeSince = max(completeSince, entry.last + 1)
     }
 
-    /// All entries, sorted by authority, subject and address.
+    /// All entries, sorted by CA, subject and address.
     package var all: [Entry] {
         places.sorted { ($0.key.authority, $0.key.subject, $0.key.host) < ($1.key.authority, $1.key.subject, $1.key.host) }
             .compactMap { entries[$0.value] }
     }
 
-    /// The number of clients by the authority that issued their certificates: those of the last day, and those connected now.
+    /// The number of clients by the CA that issued their certificates: those of the last day, and those connected now.
     package func counts(at now: Int64) -> [String: (recent: Int, open: Int)] {
         var counts: [String: (recent: Int, open: Int)] = [:]
         for entry in all where entry.open > 0 || now - entry.last < 86_400 {
@@ -95,7 +94,7 @@ package struct ClientCertificates: Sendable {
         return counts
     }
 
-    /// The list for operators. `asker`: the address of the operator who asks, so that they can recognise their own connection.
+    /// The list for operators. `asker` is the requesting operator's address, so that they can recognize their own connection.
     package func json(at now: Int64, for asker: String) -> JSONValue {
         .object([
             .init("now", .number(now)), .init("completeSince", .number(completeSince)), .init("asker", .string(asker)),

@@ -1,5 +1,5 @@
-// What single clients may ask of a member, when an operator limits them. A client is the user of its token, else the name in its
-// certificate, else its address. Each has a budget that fills up again within a second; what it has taken too much is paid back first.
+// Per-client rate limits. A client is identified by its token's user, else its certificate's common name, else its address. Each client has
+// a token bucket that refills within a second. An overdraft must be paid back before the next request is admitted.
 
 import CLI
 import GRPC
@@ -8,10 +8,10 @@ import Primitives
 import Transport
 
 package struct ClientLimit: Sendable, Equatable {
-    /// In a second.
+    /// Per second.
     package var requests: UInt64?
     package var bytes: UInt64?
-    /// Large ranges that are being answered at the same time.
+    /// The number of large ranges in progress at the same time.
     package var largeReads: UInt64?
 
     package init(requests: UInt64? = nil, bytes: UInt64? = nil, largeReads: UInt64? = nil) {
@@ -28,13 +28,13 @@ package struct ClientLimitRules: Sendable, Equatable {
 
     package init() {}
 
-    /// As after the flag: `batch requests=100 bytes=20MB reads=2, * requests=5000`.
+    /// Parses the value of --client-limits: `batch requests=100 bytes=20MB reads=2, * requests=5000`.
     package init(_ entries: [String]) throws(Misread) {
         for entry in entries {
             let words = entry.split(separator: " ").map(String.init)
             let name = words.prefix { !$0.contains("=") }.joined(separator: " ")
             guard !name.isEmpty, words.last?.contains("=") == true else {
-                throw Misread("\"\(entry)\" is not a limit; want: NAME requests=100")
+                throw Misread("\"\(entry)\" is not a limit; expected a form like: NAME requests=100")
             }
             var limit = ClientLimit()
             for word in words.drop(while: { !$0.contains("=") }) {
@@ -44,7 +44,7 @@ package struct ClientLimitRules: Sendable, Equatable {
                 case "requests": limit.requests = try Self.number(UInt64(value), word)
                 case "bytes": limit.bytes = try Self.number(SizeText.parse(value).map { UInt64($0) }, word)
                 case "reads": limit.largeReads = try Self.number(UInt64(value), word)
-                default: throw Misread("\"\(word)\" is not a limit; there are requests=, bytes= and reads=")
+                default: throw Misread("\"\(word)\" is not a limit; expected requests=, bytes= or reads=")
                 }
             }
             guard name == "*" ? others == nil : byName[name] == nil else { throw Misread("\(name) has two limits") }
@@ -58,7 +58,7 @@ package struct ClientLimitRules: Sendable, Equatable {
     }
 
     private static func number(_ value: UInt64?, _ word: String) throws(Misread) -> UInt64 {
-        guard let value, value > 0 else { throw Misread("\"\(word)\" has no number above zero") }
+        guard let value, value > 0 else { throw Misread("\"\(word)\" must have a positive value") }
         return value
     }
 
@@ -68,13 +68,14 @@ package struct ClientLimitRules: Sendable, Equatable {
 
 struct ClientLimits {
     private struct Budget {
-        /// Below zero: a debt.
+        /// Negative after an overdraft.
         var requests: Double
         var bytes: Double
         var at: UInt64
     }
 
-    /// When there are more, those that have not asked for a second are forgotten, once a second. Whom there is no room for is not limited.
+    /// Above this size, clients that have been idle for a second are evicted, once per second. A client that does not fit in the table is
+    /// not limited.
     private static let clientsMax = 10_000
 
     let rules: ClientLimitRules
@@ -83,8 +84,8 @@ struct ClientLimits {
 
     init(_ rules: ClientLimitRules) { self.rules = rules }
 
-    /// Takes one request, and the bytes that went over the client's connection since the last one. Nil when it may go on; otherwise why
-    /// it must wait.
+    /// Charges one request, plus the bytes transferred on the client's connection since its previous request. Returns nil if the request is
+    /// admitted, otherwise the error for the client.
     mutating func take(_ client: String, bytes: UInt64, now: UInt64) -> GRPCStatus? {
         guard let limit = rules.limit(for: client) else { return nil }
         var budget = budgets[client] ?? Budget(requests: Double(limit.requests ?? 0), bytes: Double(limit.bytes ?? 0), at: now)
@@ -113,7 +114,7 @@ struct ClientLimits {
         throw Self.refusal(client, "\(most) large reads at a time")
     }
 
-    /// Clients try again after this code.
+    /// Uses a status code that clients retry.
     private static func refusal(_ client: String, _ limit: String) -> GRPCStatus {
         GRPCStatus(.unavailable, "covey: too many requests: \(client) may make \(limit)")
     }

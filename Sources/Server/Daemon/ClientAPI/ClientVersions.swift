@@ -25,7 +25,7 @@ package final class ClientVersions {
     /// Calls through the gateway never name a version.
     func gateway(isStream: Bool) { if isStream { counts[0].streams &+= 1 } else { counts[0].unary &+= 1 } }
 
-    /// These counts together with those of further loops.
+    /// These counts together with those of additional I/O threads.
     func counts(with others: [Count]) -> [Count] {
         let places = others.map { place($0.version) }
         var sum = counts

@@ -94,8 +94,8 @@ extension ClientAPI {
         }
     }
 
-    /// Only the leader knows how far a learner has come, so other members ask it to promote. An etcd leader checks the caller
-    /// again, and needs the `token` for that.
+    /// Only the leader knows a learner's progress, so other members forward the promotion to it. An etcd leader authorizes the caller
+    /// again, and needs `token` for that.
     func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
         guard member.isLeader else {
             let locally = { [unowned self] in promote(id, done) }
@@ -125,7 +125,7 @@ extension ClientAPI {
         } catch { done(.failure(error)) }
     }
 
-    /// Converts the leader's HTTP answer to the error that it stands for.
+    /// Converts the leader's HTTP response to the error that it stands for.
     private static func promotionFailure(_ answer: PeerResponse) -> GRPCStatus {
         let texts: [(String, GRPCStatus)] = [
             ("ID not found", EtcdError.memberNotFound), ("in sync with leader", EtcdError.learnerNotReady),
@@ -142,8 +142,8 @@ extension ClientAPI {
         }
     }
 
-    /// A leader that is to be removed hands over first. Others stop listening to a removed member. Messages to it would be lost,
-    /// and nobody could write until the others had missed it for an election timeout.
+    /// Transfers leadership away from a member that is about to be removed. Peers ignore a removed member, so otherwise proposals would be
+    /// lost and writes would stall for an election timeout.
     private func unseat(_ id: MemberID, _ then: @escaping () -> Void) {
         guard member.leader == id, let successor = member.successor(of: id) else { return then() }
         member.transferLeadership(to: successor)
@@ -165,7 +165,7 @@ extension ClientAPI {
         let removesSelf = change == .remove(member.identity.member)
         message.id = member.registerID(
             .body { [unowned self] result in
-                // This member may learn from others that it was removed before its own log says so. The request has succeeded then.
+                // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.
                 let result = removesSelf && member.isExpelled ? .success([]) : result
                 member.respond(reply, result.map { _ in done() })
             })
@@ -175,10 +175,10 @@ extension ClientAPI {
         member.propose(message)
     }
 
-    // MARK: Asking the leader
+    // MARK: Forwarding to the leader
 
-    /// Sends a request to the leader's peer port, and repeats it until a leader answers or the time is up. If this member becomes
-    /// the leader meanwhile, `ifElected` is called instead of `done`.
+    /// Sends a request to the leader's peer port, and retries until a leader responds or the deadline passes. If this member becomes the
+    /// leader meanwhile, `ifElected` is called instead of `done`.
     func forward(
         _ path: String, body: Bytes, token: String? = nil, until deadline: UInt64? = nil, ifElected: @escaping () -> Void,
         _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void

@@ -1,5 +1,5 @@
-// A queue that is fair to hosts and connections: it takes one item from each host in turn, and within a host one from each
-// connection. A client that asks for a thousand things waits for all thousand; another client waits for only one of them.
+// A queue that serves hosts round-robin, and within a host its connections. A client that enqueues a thousand items waits for all thousand;
+// another client waits for only one of them.
 //
 //     host A: c1 x x x x x   c2 x        taken: A/c1  B/c9  A/c2  B/c9  A/c1  A/c1 ...
 //     host B: c9 x x
@@ -23,15 +23,14 @@ struct FairQueue<Element> {
         var count = 0
     }
 
-    /// The host whose turn is next comes first; after its turn it goes to the end.
+    /// In round-robin order: the first host is served next, and then moves to the end.
     private var hosts: [Host] = []
     private(set) var count = 0
     let countMax: Int
 
     init(countMax: Int) { self.countMax = countMax }
 
-    /// Returns the element that has to go when there is no room: the last one of the host with the most, which may be this very
-    /// one.
+    /// If the queue overflows, evicts and returns the newest element of the host with the most elements, which may be `element` itself.
     mutating func append(_ element: Element, from origin: Origin) -> Element? {
         let host = hosts.firstIndex { $0.name == origin.host } ?? hosts.endIndex
         if host == hosts.endIndex { hosts.append(Host(name: origin.host, lines: [])) }

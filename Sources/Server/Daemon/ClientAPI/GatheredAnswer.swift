@@ -1,5 +1,5 @@
-// Makes a large answer for a caller inside the server, who needs all of it at once. It takes the memory of the whole answer, but others
-// are served in between.
+// Buffers a large response for an internal caller that needs all of it at once. This takes memory for the whole response, but other calls
+// are served between chunks.
 
 import GRPC
 import MVCC
@@ -8,7 +8,7 @@ import Primitives
 final class GatheredAnswer: LongRead {
     private unowned let api: ClientAPI
     private let reply: Reply
-    /// Nil at the end.
+    /// Nil once the response is complete.
     private var pieces: AnswerPieces?
     private var isMeasured = false
     private var bytes: Bytes
@@ -17,7 +17,7 @@ final class GatheredAnswer: LongRead {
     var queuedBytes: Int { bytes.count }
     var revision: Int64? { pieces?.rest.revision }
 
-    /// `beginning`: what was made already.
+    /// `beginning`: the part of the response that is already encoded.
     init(_ api: ClientAPI, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
         self.api = api
         self.reply = reply

@@ -38,7 +38,7 @@ final class HealthStream: ServiceStream {
             return outlet.finish(EtcdError.undecodableRequest("grpc.health.v1.HealthCheckRequest"))
         }
         isKnown = request.service.isEmpty
-        // A stream has one question and many answers. A second question replaces the first.
+        // A health stream has one request and many responses. A second request replaces the first.
         if !isRegistered { api.healthStreams.append(self) }
         isRegistered = true
         tell()

@@ -42,7 +42,7 @@ extension ClientAPI {
                 unreachable("\(error)")
             }
             if isSerializable { return rangeNow(caller, message, reply) }
-            // Other members are not asked on behalf of an unidentified caller.
+            // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if state.auth.isEnabled, try identify(caller) == .anonymous, !caller.isInternal { throw EtcdError.userEmpty }
             later(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
         }
@@ -60,7 +60,7 @@ extension ClientAPI {
         }
     }
 
-    /// Sends what `make` appends, and then the rest that it returns, if the client may have such an answer now.
+    /// Sends what `make` appends, then the remainder that it returns, provided the client's limit on large reads allows it.
     @inline(__always)
     private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?) {
         guard let call = reply.call else {
@@ -93,7 +93,7 @@ extension ClientAPI {
         reply.began(member.accessLog, answerBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
     }
 
-    /// Those who want to know of the call must have been told.
+    /// The reply's interceptors must already have been notified.
     func sendLarge(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
         switch reply {
         case .call(let call), .noted(let call, _):
@@ -111,7 +111,7 @@ extension ClientAPI {
         }
     }
 
-    /// As clients encode it: a key, then an end. A guess that costs nothing; another order of fields is as right.
+    /// A cheap guess based on the usual encoding: a key followed by a range end. Other field orders are valid, and return false.
     private func hasRangeEnd(_ message: RawSpan) -> Bool {
         guard message.byteCount > 2, message[byte: 0] == 0x0a, message[byte: 1] < 0x80 else { return false }
         let next = 2 + Int(message[byte: 1])
@@ -148,8 +148,8 @@ extension ClientAPI {
         }
     }
 
-    /// A caller who may not write the key changes nothing by asking: neither the log nor, when space is short, an alarm.
-    /// `isSettled`: this member has caught up with what others had acknowledged.
+    /// An unauthorized write has no effect: it neither reaches the log nor raises the NOSPACE alarm. `isSettled`: this member has applied
+    /// everything that was acknowledged before the call arrived.
     private func put(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
         do throws(GRPCStatus) {
             let put = try CheckedPut(message)
@@ -176,7 +176,7 @@ extension ClientAPI {
         }
     }
 
-    /// `compares`: they are of very many keys, and were evaluated in slices.
+    /// `compares`: the result of compares over many keys, which were evaluated incrementally beforehand.
     private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: SettledCompares? = nil) {
         do throws(GRPCStatus) {
             guard let read = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) else {

@@ -1,4 +1,4 @@
-// Sends a large answer, of any size, at the speed at which its client takes it. Less than a megabyte of it is in memory at a time.
+// Streams a large unary response as fast as the client consumes it. Less than a megabyte of it is in memory at a time.
 
 import GRPC
 import MVCC
@@ -9,10 +9,10 @@ import Transport
 final class LargeAnswer: LongRead, AnswerSource {
     private unowned let api: ClientAPI
     private let call: Call
-    /// Nil at the end.
+    /// Nil once the response is complete.
     private var pieces: AnswerPieces?
     private var isAnnounced = false
-    /// The client has taken most of what was sent.
+    /// The client has consumed most of what was sent.
     private var hasRoom = false
 
     init(_ api: ClientAPI, _ call: Call, _ rest: AnswerRest) {
@@ -51,11 +51,11 @@ final class LargeAnswer: LongRead, AnswerSource {
         hasRoom = false
         let isLast = pieces.isFinished
         if isLast && pieces.rest.bytesLeft != 0 {
-            api.member.warn("a large answer has another length than was announced", [("difference", "\(pieces.rest.bytesLeft)")])
-            throw GRPCStatus(.internal, "the answer was damaged while it was made")
+            api.member.warn("size of a large response differs from its announced size", [("difference", "\(pieces.rest.bytesLeft)")])
+            throw GRPCStatus(.internal, "the response was corrupted while it was being built")
         }
         try api.server.appendRest(call) { (output) throws(GRPCStatus) in
-            // Most times there is nothing left of the piece before.
+            // Usually the previous chunk has been sent completely, so the buffers can be swapped.
             if output.isEmpty { swap(&output, &piece) } else { output += piece }
             return isLast
         }

@@ -1,5 +1,5 @@
-// Calls that must wait until this member has caught up with what other members have already answered: a linearizable read, a
-// permission granted elsewhere a moment ago, or a token that another member has just created.
+// Defers calls until this member has applied what other members have already acknowledged. This is needed for a linearizable read, for a
+// permission that was just granted elsewhere, and for a token that another member has just issued.
 
 import GRPC
 import Linux
@@ -8,7 +8,7 @@ import StateMachine
 import Transport
 
 extension ClientAPI {
-    /// The size of all waiting requests. Above it requests are refused; a client that fills it knows how to ask again.
+    /// The limit for the total size of waiting requests. Further requests are rejected, and clients retry them.
     static let waitingBytesMax = 64 << 20
 
     /// Calls `serve` with the message once this member has applied everything that was acknowledged anywhere before now.
@@ -67,7 +67,7 @@ final class LateStream: ServiceStream {
         self.outlet = outlet
         api.member.linearizable { [weak self] _ in
             guard let self, !isOver else { return }
-            // Without an answer, the token is checked with what this member knows.
+            // If the read failed, the token is checked against the local state.
             let stream = open(caller, outlet)
             self.stream = stream
             for message in kept where !isOver { stream.message(message.rawSpan) }

@@ -1,5 +1,6 @@
-// A range with many pairs that came when this turn had already answered others of its kind. It waits among the long reads, where
-// connections take turns, and is then answered as a whole. So a put waits for one page and not for those of sixteen clients.
+// A range over many pairs that arrived after this loop iteration had used its budget for such ranges. It queues with the long reads, which
+// are scheduled round-robin by connection, and is then served in one step. A put therefore waits for one range, not for those of sixteen
+// clients.
 
 import GRPC
 import Primitives
@@ -7,7 +8,7 @@ import StateMachine
 import Transport
 
 final class LatePage: SlicedWork {
-    /// Fewer pairs take less time than this detour.
+    /// Smaller ranges are cheaper to serve than to defer.
     private static let pairsMin = 64
 
     private unowned let api: ClientAPI
@@ -15,7 +16,7 @@ final class LatePage: SlicedWork {
     private let message: Bytes
     private let reply: Reply
 
-    /// Nil when it need not wait, or when too much waits already.
+    /// Returns nil if the range is too small to defer, or if too many bytes are waiting already.
     init?(_ api: ClientAPI, _ caller: Caller, _ message: RawSpan, _ reply: Reply) {
         guard reply.call != nil, api.waitingBytes + message.byteCount <= ClientAPI.waitingBytesMax,
             api.state.keysVisited(byRange: message) >= LatePage.pairsMin

@@ -48,7 +48,7 @@ extension ClientAPI {
         }
     }
 
-    /// So many leases, or keys of one, are listed at once.
+    /// The largest number of leases, or of keys of a lease, that is encoded on the main thread.
     static let listedAtOnceMax = 1_000
 
     /// The response without the keys, after a linearizable read. Nil when the lease exists and this member is not the leader.
@@ -59,12 +59,12 @@ extension ClientAPI {
         return times.remaining.map { LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: $0, grantedTTL: times.granted) }
     }
 
-    /// Encodes a whole list of so many leases or keys: a long one on another thread.
+    /// Encodes a list of `count` leases or keys. A long list is encoded on the scan thread.
     func list(
         _ count: Int, _ make: @escaping @Sendable () throws(GRPCStatus) -> Bytes, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void
     ) {
         guard count > Self.listedAtOnceMax else { return done(Result(catching: make)) }
-        // Lists must leave room for the reads that wait.
+        // Lists may use only half of the budget; the remainder is reserved for waiting reads.
         guard waitingBytes < ClientAPI.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
         let bytes = min(16 * count, ClientAPI.waitingBytesMax / 4)
         waitingBytes += bytes
@@ -74,7 +74,7 @@ extension ClientAPI {
         }
     }
 
-    /// Renews a lease through the leader. The answer's TTL is 0 when the lease does not exist.
+    /// Renews a lease through the leader. The response's TTL is 0 when the lease does not exist.
     func forwardRenewal(_ id: LeaseID, ifElected: @escaping () -> Void, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
         forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded(), ifElected: ifElected) { result in
             done(

@@ -102,7 +102,7 @@ final class QueuePosition {
         watch?.close()
     }
 
-    /// Finds the newest key that is older than ours, waits until it is deleted, and then looks again.
+    /// Finds the newest key that is older than ours, waits until it is deleted, and repeats.
     private func look() {
         var range = RangeRequest()
         range.key = prefix
@@ -132,7 +132,7 @@ final class QueuePosition {
     }
 }
 
-/// Receives a watch stream inside the server. Messages are decoded and delivered on the next turn.
+/// Receives a watch stream inside the server. Messages are decoded and delivered on the next loop iteration.
 final class LocalWatch: StreamOutlet {
     private let api: ClientAPI
     private var stream: WatchStream?
@@ -153,7 +153,7 @@ final class LocalWatch: StreamOutlet {
         var bytes: Bytes = []
         encode(&bytes)
         guard let response = try? WatchResponse(decoding: bytes) else { unreachable("a watch answers as declared") }
-        // This waits for the next turn, because the hub is still working.
+        // Deferred to the next loop iteration, because the watch hub is not reentrant.
         api.member.loop.schedule(after: 0) { [weak self] in
             if let self, !isClosed { take(response) }
         }
@@ -187,7 +187,7 @@ final class LocalWatch: StreamOutlet {
     }
 }
 
-/// Calls back once, when a key is deleted or can no longer be watched. In the second case the next request tells the caller why.
+/// Calls back once, when a key is deleted or can no longer be watched. In the second case the caller's next request returns the error.
 final class DeletionWatch {
     private var watch: LocalWatch?
 

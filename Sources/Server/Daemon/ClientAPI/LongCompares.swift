@@ -1,4 +1,4 @@
-// The compares of a transaction that concern very many keys. They take turns with the long reads, and then the transaction goes on.
+// Evaluates a transaction's compares over many keys incrementally, scheduled with the long reads, and then resumes the transaction.
 
 import GRPC
 import MVCC

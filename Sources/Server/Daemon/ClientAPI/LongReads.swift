@@ -1,21 +1,21 @@
-// Reads that are too large for one turn of the member's thread. They continue after each turn, for half a millisecond altogether,
-// so a put never waits longer for them. Connections take turns, and so do the reads of each: a client that lists ten thousand
-// things gets no more time than any other.
+// Schedules reads that are too large for one loop iteration. After each iteration they run for half a millisecond in total, so they never
+// delay a put by more than that. Connections are served round-robin, as are the reads of each connection: a client with ten thousand reads
+// gets no more time than any other.
 //
-//     begin -> goOn, goOn, ... (a piece each, as long as there is room)  ->  roomAvailable -> resume -> goOn ...  -> end
+//     begin -> `goOn` ... (one chunk each, while the client keeps up) -> `roomAvailable` -> resume -> `goOn` ... -> end
 //
-// Compaction keeps what a read still needs. A read that makes no progress is therefore ended when a compaction waits for it.
+// Compaction preserves the revisions that a read still needs, so a stalled read is aborted when a compaction waits for it.
 
 import Linux
 import MVCC
 import Primitives
 import Transport
 
-/// Work for a client that takes turns with others, a piece at a time.
+/// Work for a client that runs in short steps, interleaved with other clients' work.
 protocol SlicedWork: AnyObject {
-    /// The number of the client's connection; below zero for the server itself.
+    /// The number of the client's connection; negative for internal calls.
     var connection: Int32 { get }
-    /// Does the next piece. True when another one may follow at once.
+    /// Runs the next step. Returns true if another step can follow immediately.
     func goOn() -> Bool
 }
 
@@ -29,38 +29,38 @@ protocol LongRead: SlicedWork {
 }
 
 final class LongReads {
-    /// The time for all long reads in each turn. A piece may take a tenth or two more.
+    /// The time budget for all long reads per loop iteration. The last step may overrun it by 0.1 to 0.2 ms.
     private static let sliceNanoseconds: UInt64 = 500_000
     /// How long a compaction waits for a client that reads nothing, and for one that reads very slowly.
     private static let standstillMax: UInt64 = 10_000_000_000
     private static let durationMax: UInt64 = 600_000_000_000
     private static let lookInterval: UInt64 = 1_000_000_000
-    /// They mostly wait for memory, so two of them read almost twice as much. The member's thread can send what four of them read.
+    /// Readers are bound by memory latency, so two read almost twice as much as one. The main thread can send what four of them read.
     private static let readersMax = 4
 
     private struct Open {
         let read: any LongRead
         let began: UInt64
         var wentOn: UInt64
-        /// The number of queued bytes at the last look.
+        /// The number of queued bytes at the previous stall check.
         var queued = 0
     }
 
     private unowned let member: ReplicaServer
     private unowned let server: GRPCServer
     private var open: [ObjectIdentifier: Open] = [:]
-    /// What can continue, by connection; connections take turns.
+    /// Runnable work by connection. Connections are served round-robin.
     private var ready: [Int32: Deque<any SlicedWork>] = [:]
     private var turn = Deque<Int32>()
     private var isDue = false
     private var isLooking = false
-    /// They read pairs that were found. Made for the first large answer.
+    /// The threads that read pairs from the store. Created for the first large response.
     private lazy var readers = (0..<min(LongReads.readersMax, LoopCount.processors)).map { _ in Worker(name: "ranges", givesWay: true) }
-    /// How many pieces each of them has to read.
+    /// The number of chunks queued for each reader.
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
-    /// What was answered at once in one turn.
+    /// The ranges served synchronously in the current loop iteration.
     private var answered = (turn: UInt64(0), since: UInt64(0), bytes: 0)
-    /// The answers to which these pieces belong. Without them, a compaction could delete what is still to be read.
+    /// The responses to which these chunks belong. Without them, a compaction could delete what is still to be read.
     private var beingRead: [ObjectIdentifier: (rest: AnswerRest, pieces: Int)] = [:]
 
     init(_ member: ReplicaServer, _ server: GRPCServer) {
@@ -68,16 +68,16 @@ final class LongReads {
         self.server = server
     }
 
-    /// Up to this many reads may each have large pieces in memory; with more reads the pieces are small.
+    /// Up to this many reads may each have large chunks in memory; with more reads the chunks are small.
     private static let largePiecesMax = 32
     private var arePiecesLarge: Bool { open.count < LongReads.largePiecesMax }
 
-    /// The part of an answer that is built at once. A smaller answer is not a long read at all. See `RangeOptions.weight`.
+    /// The part of a response that is built at once. A smaller response is not a long read at all. See `RangeOptions.weight`.
     var beginningWeight: Int { arePiecesLarge ? 1 << 20 : 64 << 10 }
     var pieceWeight: Int { arePiecesLarge ? LongReads.largePieceWeight : 32 << 10 }
     static let largePieceWeight = 256 << 10
 
-    /// Answers of this size together are all that others should wait for. Further large ones follow one by one (`LatePage`).
+    /// The budget for synchronous range responses per loop iteration. Further large ranges are deferred (`LatePage`).
     private static let answeredMax = 512 << 10
 
     func noteAnswered(_ bytes: Int) {
@@ -85,11 +85,11 @@ final class LongReads {
         answered.bytes += bytes
     }
 
-    /// Whoever comes while others wait for their turn waits as well.
+    /// Whether a large range must be deferred. It must not overtake work that is already queued.
     var hasAnsweredEnough: Bool {
         if isDue { return true }
         guard answered.turn == member.loop.turns else { return false }
-        // A small answer can be much work: a count in the past, or the first of a sorted list.
+        // A small response can be much work: a count in the past, or the first of a sorted list.
         return answered.bytes >= LongReads.answeredMax || Linux.Clock.monotonic() &- answered.since > LongReads.sliceNanoseconds
     }
 
@@ -100,7 +100,7 @@ final class LongReads {
         if !isLooking { look() }
     }
 
-    /// Called when there is room for the next piece.
+    /// Marks `work` as runnable.
     func resume(_ work: any SlicedWork) {
         if ready[work.connection] == nil {
             ready[work.connection] = Deque()
@@ -110,7 +110,7 @@ final class LongReads {
         schedule()
     }
 
-    /// Those of a client, over all of its connections.
+    /// The number of a client's long reads, across all of its connections.
     func count(of client: PeerIdentity) -> Int {
         open.values.count { read in
             guard !(read.read is WatchBacklog), let peer = server.peer(ofConnection: read.read.connection) else { return false }
@@ -120,7 +120,7 @@ final class LongReads {
 
     func end(_ read: any LongRead) { open[ObjectIdentifier(read)] = nil }
 
-    /// Runs `body`, which reads a piece of an answer, on another thread, and then `done` here.
+    /// Runs `body`, which reads a chunk of a response, on another thread, and then `done` here.
     func read(_ rest: AnswerRest, _ body: @escaping @Sendable () -> Void, _ done: @escaping () -> Void) {
         guard let reader = tasks.indices.min(by: { tasks[$0] < tasks[$1] }) else { unreachable("there is a processor") }
         let id = ObjectIdentifier(rest)
@@ -140,7 +140,7 @@ final class LongReads {
         noteWork()
     }
 
-    /// While the member's thread is wanted for reads, another one syncs the log.
+    /// While the main thread has long reads to serve, the WAL is synced on a background thread.
     private func noteWork() { member.hasLongReads = isDue || !beingRead.isEmpty }
 
     private func schedule() {
@@ -152,10 +152,10 @@ final class LongReads {
 
     private func slice() {
         let began = Linux.Clock.monotonic(), end = began + LongReads.sliceNanoseconds
-        defer { member.turns.note("pieces of large answers", Linux.Clock.monotonic() - began) }
+        defer { member.turns.note("sending large responses", Linux.Clock.monotonic() - began) }
         repeat {
             next()
-            // Pieces leave at once, while they are in the processor's cache. A read with room for more continues in this slice.
+            // Chunks are flushed immediately, while they are in the CPU cache. A read whose client keeps up continues in this slice.
             server.flush()
         } while !turn.isEmpty && Linux.Clock.monotonic() < end
         member.state.kv.endTurn()
@@ -167,7 +167,7 @@ final class LongReads {
     private func next() {
         guard !turn.isEmpty else { return }
         let connection = turn.removeFirst()
-        guard let work = ready[connection]?.removeFirst() else { unreachable("a connection in turn has work that is ready") }
+        guard let work = ready[connection]?.removeFirst() else { unreachable("a scheduled connection has runnable work") }
         var isWanted = true
         if work is any LongRead {
             isWanted = open[ObjectIdentifier(work)] != nil

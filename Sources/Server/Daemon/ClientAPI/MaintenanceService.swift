@@ -16,8 +16,7 @@ extension ClientAPI {
         add("/etcdserverpb.Maintenance/Alarm", for: .user, AlarmRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             if request.action != .get { try state.auth.checkAdmin(identity) }
-            // A request without a meaning has no effect in any release, and 3.4 would crash on an alarm without a member and a
-            // kind.
+            // An alarm request without a member and a type has no effect in any release, and would crash a 3.4 member.
             guard request.isMeaningful else { return answer(reply, AlarmResponse(header: header())) }
             member.propose(request, identity: identity, reply)
         }
@@ -105,7 +104,7 @@ extension ClientAPI {
         look()
     }
 
-    /// Hashes the store in slices between turns, so that a large store does not hold up other calls.
+    /// Hashes the store incrementally, so that a large store does not block other calls.
     private func hash(_ revision: Int64, _ times: Histogram?, _ reply: Reply, _ done: @escaping (StoreHash) -> Bytes) {
         let began = Linux.Clock.monotonic()
         hash(revision) { [unowned self] result in
@@ -115,7 +114,7 @@ extension ClientAPI {
     }
 
     func hash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
-        // A hash taken by a compaction stays the answer for its revision, even after later compactions.
+        // A hash computed by a compaction remains valid for its revision, even after later compactions.
         if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
         do throws(KeyValueError) {
             continueHash(try state.kv.beginHash(revision), state.kv, done)

@@ -1,5 +1,5 @@
-// Comparing a password keeps a processor busy for tens of milliseconds, and anybody who reaches the port may ask for it. One thread
-// therefore compares one password at a time, in fair order (`FairQueue`), and only while somebody waits for the answer.
+// Checking a password takes tens of milliseconds of CPU, and unauthenticated clients can trigger it. One thread therefore checks one
+// password at a time, in fair order (`FairQueue`), and skips calls that were cancelled.
 
 import GRPC
 import Linux
@@ -28,7 +28,7 @@ final class PasswordQueue {
         self.server = server
     }
 
-    /// Runs `work` when it is the caller's turn, then `done` with the result. Neither runs if the caller has gone by then.
+    /// Queues `work`, then calls `done` with its result. Neither runs if the call is cancelled while it is queued.
     func run<Result: Sendable>(
         _ caller: Caller, _ reply: Reply, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
     ) {

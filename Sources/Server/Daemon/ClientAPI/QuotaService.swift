@@ -1,4 +1,4 @@
-// Quotas by prefix at the member that takes a call: before anything is proposed, with what is on its way counted as if it was there.
+// Per-prefix quotas. The member that receives a write enforces them before proposing it, and counts in-flight writes as already applied.
 
 import GRPC
 import MVCC
@@ -11,7 +11,7 @@ extension ClientAPI {
     func addQuotas() {
         add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
-            // Whoever may not read a prefix does not learn of it.
+            // A user only sees the quotas of prefixes that they may read.
             let seen = member.quotas.quotas.filter { quota in
                 do throws(GRPCStatus) {
                     try state.auth.check(identity, .read, key: quota.prefix, rangeEnd: rangeEnd(ofPrefix: quota.prefix))
@@ -26,11 +26,12 @@ extension ClientAPI {
         }
     }
 
-    /// Nil when the request makes nothing grow that has a quota.
+    /// Reserves quota for a write, and returns a reply that releases the reservation. Returns nil if the write grows no prefix with a
+    /// quota.
     func promiseRoom(_ growth: PrefixQuotas.Growth, _ reply: Reply) throws(GRPCStatus) -> Reply? {
         if growth.isEmpty { return nil }
         if let full = member.quotas.refusal(growth) {
-            // No code that clients take for a reason to try the same again.
+            // Uses a status code that clients do not retry.
             throw GRPCStatus(
                 .failedPrecondition,
                 "covey: quota exceeded: keys below \(AccessKeyText.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
@@ -41,7 +42,7 @@ extension ClientAPI {
     }
 }
 
-/// What a request will take, until it has taken it or has failed.
+/// Holds a write's quota reservation until the write is applied or fails.
 private final class PromisedRoom: ToldCall {
     private let quotas: PrefixQuotas
     private let growth: PrefixQuotas.Growth

@@ -1,4 +1,4 @@
-// RangeStream sends a range as a stream of answers. Each is sent when the one before has left.
+// RangeStream sends a range as a stream of responses. Each is produced when the previous one has been sent.
 
 import GRPC
 import MVCC
@@ -11,14 +11,14 @@ final class RangeStream: ServiceStream, LongRead {
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var pieces: AnswerPieces?
-    /// A large answer that cannot be split into messages.
+    /// A large response that cannot be split into messages.
     private var single: AnswerInParts?
-    /// The store's revision when the read began, which all parts of the answer show.
+    /// The store's revision when the read began, which all parts of the response show.
     private var shownRevision: Int64 = 0
     private var keysMax = 10
     private var hasStarted = false
     private var isOver = false
-    /// Room is also told unasked, while the next piece has its turn already.
+    /// Guards against spurious `writable` calls while the next chunk is already scheduled.
     private var waitsForRoom = false
 
     private static let queuedMax = 256 << 10
@@ -51,7 +51,7 @@ final class RangeStream: ServiceStream, LongRead {
                 throw GRPCStatus(.unimplemented, "RangeStream does not support revision filters")
             }
             if request.serializable || api.member.readsAtOnce { return try begin(request, options) }
-            // `range` explains this check.
+            // An unauthenticated caller must not be able to trigger a ReadIndex request.
             if api.state.auth.isEnabled, try api.identify(caller) == .anonymous { throw EtcdError.userEmpty }
             let copy = Bytes(message)
             api.member.linearizable { [weak self] failure in
@@ -102,7 +102,7 @@ final class RangeStream: ServiceStream, LongRead {
             return false
         }
         guard var pairs else { return false }
-        // The last piece ends with `more` and `count`.
+        // The last chunk ends with `more` and `count`.
         var head = RangeResponse()
         if pieces.isFinished {
             head.header = api.header()

@@ -1,5 +1,5 @@
-// Maintenance.Snapshot streams the store as a file. Another thread builds the image piece by piece as the client takes it, so its
-// size costs neither memory nor time on the member's thread. During the transfer the store cannot reuse freed pages, and grows; a
+// Maintenance.Snapshot streams the store as a file. Another thread builds the image chunk by chunk as the client takes it, so its
+// size costs neither memory nor time on the main thread. During the transfer the store cannot reuse freed pages, and grows; a
 // client that stops reading is therefore cut off.
 
 import GRPC
@@ -20,7 +20,7 @@ final class SnapshotStream: ServiceStream {
     private var hasStarted = false
     private var startedAt: UInt64 = 0
     private var isOver = false
-    /// Runs while the client has enough to read. If the client reads nothing until it fires, the snapshot ends.
+    /// Runs while the client's send queue is full. If it fires before the client reads more, the stream fails.
     private var patience: TimerID?
 
     init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
@@ -75,7 +75,7 @@ final class SnapshotStream: ServiceStream {
         let seconds = api.member.settings.snapshotPatience / 1_000_000_000
         patience = api.member.loop.schedule(after: api.member.settings.snapshotPatience) { [weak self] in
             guard let self, !isOver else { return }
-            api.member.warn("the client has stopped reading a snapshot: its stream ends", [("waited", "\(seconds)s")])
+            api.member.warn("closing snapshot stream because the client stopped reading", [("waited", "\(seconds)s")])
             end(GRPCStatus(.deadlineExceeded, "the snapshot was not read for \(seconds) s; request it again"))
         }
     }
@@ -86,7 +86,7 @@ final class SnapshotStream: ServiceStream {
     }
 
     func writable() {
-        // Room is also told unasked, while the next pieces are being read already.
+        // Ignore spurious calls while the next chunks are already being read.
         guard patience != nil else { return }
         stopWaiting()
         if !isOver { more() }
@@ -109,7 +109,7 @@ final class SnapshotStream: ServiceStream {
     }
 }
 
-/// Builds the pieces on the scanning thread.
+/// Builds the chunks on the scanning thread.
 final class SnapshotProducer {
     struct Piece: Sendable {
         var bytes: Bytes

@@ -1,5 +1,5 @@
-// A client asks how long a lease has left, and perhaps for its keys. The member that was asked catches up, and then knows whether
-// the lease exists and which keys it has. Only the remaining time comes from the leader. Many keys are sent like any large response.
+// One LeaseTimeToLive call. After a linearizable read, the local state shows whether the lease exists and which keys it has. Only the
+// remaining TTL comes from the leader. A long key list is streamed like any large response.
 
 import GRPC
 import MVCC

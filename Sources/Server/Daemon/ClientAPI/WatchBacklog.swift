@@ -1,8 +1,8 @@
-// What a watch stream sends piece by piece, at the pace of its client and in turns with other long reads: large events, and everything
-// that comes after them. Encoded events are shared by all streams, and those of a large revision stay in the store, so a stream holds
-// only the piece that is on its way.
+// The send queue of a watch stream that has large events. It sends them, and everything after them, in chunks as the client consumes them,
+// scheduled with the other long reads. Encoded events are shared by all streams, and the events of a large revision stay in the store, so a
+// stream only holds the chunk in flight.
 //
-//     message 1: head, piece | piece | piece ...    message 2: head, piece | piece ...      (several when the watcher wants fragments)
+//     message 1: head, chunk | chunk | chunk ...    message 2: head, chunk | chunk ...      (several when the watcher wants fragments)
 
 import GRPC
 import MVCC
@@ -17,7 +17,7 @@ final class WatchBacklog: LongRead {
         case stored(StoredEvents)
     }
 
-    /// With more than this on its way to the client, the next piece waits.
+    /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
     /// The memory of an item without its events.
     private static let itemBytes = 256
@@ -27,7 +27,7 @@ final class WatchBacklog: LongRead {
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
     /// The memory that the items keep alive.
     private(set) var bytes = 0
-    /// Of the first item: the message that is being sent, and how many bytes of events have left.
+    /// Progress within the first item: the index of the current message, and the event bytes sent so far.
     private var message = 0
     private var sent = 0
     private var isWaiting = false
@@ -48,7 +48,7 @@ final class WatchBacklog: LongRead {
     var queuedBytes: Int { outlet.queuedBytes }
     var revision: Int64? { revisions.keys.min() }
 
-    /// Whether these events take no more memory, because they wait for another watcher of the stream already.
+    /// Whether the last item has the same events, for another watcher of the stream. Adding them again then takes no memory.
     func endsWith(_ block: WatchEventBlock) -> Bool {
         guard !items.isEmpty, case .encoded(let last, _) = items[items.count - 1].events else { return false }
         return last === block
@@ -63,7 +63,7 @@ final class WatchBacklog: LongRead {
         bytes += size
     }
 
-    /// There is room for the next piece.
+    /// Called when the stream is writable again.
     func resume() {
         guard !isWaiting, done != nil else { return }
         isWaiting = true
@@ -100,7 +100,7 @@ final class WatchBacklog: LongRead {
         do throws(KeyValueError) {
             guard try stored.measure(api.state.kv) else { return }
             piece = try stored.read(api.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
-        } catch { throw GRPCStatus(.unavailable, "covey: this member got another store while it sent events; watch again") }
+        } catch { throw GRPCStatus(.unavailable, "covey: this member restored a snapshot while sending events; retry the watch") }
         let size = head.count + stored.ends[message] - sent
         guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
         if !piece.isEmpty { send(piece.rawSpan, head, stored.ends) }
@@ -130,7 +130,7 @@ final class WatchBacklog: LongRead {
 
     func giveUp() { _ = end(EtcdError.readTooSlowly) }
 
-    /// Nobody wants the rest.
+    /// Discards the remaining items.
     func cancel() {
         done = nil
         _ = end(nil)

@@ -1,5 +1,5 @@
-// Watch streams: passes requests to the hub, and turns deliveries from the hub into messages. When a client does not keep up, its
-// stream accepts no more deliveries. Once there is room again, its watchers continue by reading from the store.
+// Watch streams. Passes requests to the `WatchHub`, and encodes its deliveries as messages. A stream whose client does not keep up rejects
+// deliveries. When it is writable again, its watchers catch up from the store.
 
 import GRPC
 import Linux
@@ -15,13 +15,13 @@ package final class WatchService: WatchSink {
     static let queueBytesMax = 4 << 20
 
     private unowned let api: ClientAPI
-    /// By their tags. A tag is used again, because the hub forgets it when it closes the stream. It has 0 then, which is nobody's.
+    /// Indexed by tag. A tag can be reused, because the hub resets it to 0 when it closes the stream. Tag 0 is never assigned.
     private var streams: [WatchStream?] = [nil]
     private var freeTags: [UInt64] = []
     /// A member may deliver a million events a second.
     private var times = SampledTimes()
 
-    /// What was copied to streams in one turn.
+    /// The event bytes copied to streams in the current loop iteration.
     private var copied = (turn: UInt64(0), bytes: 0)
 
     init(_ api: ClientAPI) { self.api = api }
@@ -37,7 +37,7 @@ package final class WatchService: WatchSink {
         return tag
     }
 
-    /// Whether this turn has the time to copy so many bytes of events. Small ones cost less to copy than to keep for later.
+    /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
     func mayCopy(_ bytes: Int) -> Bool {
         if bytes < 4 << 10 { return true }
         if copied.turn != api.member.loop.turns { copied = (api.member.loop.turns, 0) }
@@ -68,7 +68,7 @@ package final class WatchService: WatchSink {
         return stream.deliver(delivery)
     }
 
-    /// For what is rare enough to measure each time.
+    /// Times `body` without sampling. Only for infrequent operations.
     func measured<Result>(_ family: KeyPath<DebuggingFamilies, Histogram>, _ body: () -> Result) -> Result {
         let start = Linux.Clock.monotonic()
         defer { api.member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
@@ -90,7 +90,7 @@ final class WatchStream: ServiceStream {
     private var tag: UInt64 = 0
     private var queued = 0
     private var isOver = false
-    /// While there is one, everything goes through it, so that the order is kept.
+    /// While a backlog exists, all messages go through it to preserve their order.
     private var backlog: WatchBacklog?
     private let pieceBytes: Int
     private var progressTimer: TimerID?
@@ -113,7 +113,7 @@ final class WatchStream: ServiceStream {
     func message(_ message: RawSpan) {
         guard !isOver else { return }
         guard backlog?.bytes ?? 0 < 16 * WatchService.queueBytesMax else {
-            return end(GRPCStatus(.resourceExhausted, "covey: this stream goes on asking, but does not read its answers"))
+            return end(GRPCStatus(.resourceExhausted, "covey: watch stream keeps sending requests without reading responses"))
         }
         let request: WatchRequest
         do { request = try WatchRequest(decoding: message) } catch {

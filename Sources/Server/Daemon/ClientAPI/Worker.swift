@@ -1,4 +1,4 @@
-// A thread for long work. The result is delivered on the loop that asked for it.
+// A background thread for long work. Results are delivered on the loop that submitted the work.
 
 import Linux
 import Primitives
@@ -7,8 +7,9 @@ final class Worker {
     private let queue = BlockingQueue<@Sendable () -> Void>()
     private let thread: BackgroundThread
 
-    /// `isModest`: the work can wait while others need the processor.
-    /// `givesWay`: it has many short tasks in a row. The system would let it do them for milliseconds, while the log's thread waits.
+    /// `isModest`: run at low priority.
+    /// `givesWay`: yield the CPU between tasks. Otherwise the kernel could run many short tasks for milliseconds while the WAL thread
+    /// waits.
     init(name: String, isModest: Bool = false, givesWay: Bool = false) {
         let queue = queue
         thread = BackgroundThread(name: name) {

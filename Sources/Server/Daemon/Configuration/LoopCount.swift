@@ -1,5 +1,5 @@
-// How many loops a server has for its connections. The first is the member's: it decides and applies. Each further one has connections
-// of clients, with their TLS, HTTP/2 and small reads.
+// The number of I/O threads. The first is the main thread, which also runs Raft and applies entries. Each additional one serves client
+// connections: TLS, HTTP/2 and small reads.
 
 import Glibc
 
@@ -7,10 +7,11 @@ package enum LoopCount {
     /// Far more than one member can keep busy.
     package static let most = 64
 
-    /// `wanted`: the setting; 0 for as many as are useful with so many processors.
+    /// `wanted`: the value of --io-threads; 0 chooses by the number of processors.
     ///
-    /// A further loop gains something when it has a processor to itself. On a small machine the log, the store and the handshakes need
-    /// the others, and passing calls between threads only costs. A member cannot feed more than a few loops with writes.
+    /// An additional I/O thread only helps if it has a processor to itself. On a small machine the WAL, the store and TLS handshakes need
+    /// the other processors, and passing calls between threads is pure overhead. One member cannot feed more than a few threads with
+    /// writes.
     package static func chosen(_ wanted: UInt64, processors: Int) -> Int {
         if wanted > 0 { return min(Int(clamping: wanted), most) }
         return processors < 4 ? 1 : processors < 8 ? 2 : 3

@@ -45,7 +45,7 @@ package enum ServerCommandLine {
         }
         let level = Level(named: values.isSet("api-level") ? values.text("api-level") : environment.value("ETCD_API_LEVEL") ?? "")
         if let level, level != .v3_5, values.isSet("v2-deprecation"), values.text("v2-deprecation") == "not-yet" {
-            // Whoever asks for a release gets its refusals, too: this would mean that the second API is still served.
+            // An explicit --api-level also applies that release's validation: "not-yet" would mean that the v2 API is still served.
             return .usageError(
                 "invalid value \"not-yet\" for flag -v2-deprecation: invalid value \"not-yet\" (etcd \(level.name) has no v2 API: "
                     + "leave the flag out)\n" + usage(program))
@@ -175,7 +175,7 @@ package enum ServerCommandLine {
             if !unknown.isEmpty {
                 notices.append(
                     Notice(
-                        level: .warn, message: "configuration file has keys that no version knows; they are ignored",
+                        level: .warn, message: "ignoring unknown keys in the configuration file",
                         fields: [("path", .text(path)), ("keys", .texts(unknown))]))
             }
             return values
@@ -187,7 +187,7 @@ package enum ServerCommandLine {
         }
     }
 
-    /// Remarks about the configuration that people should see before anything runs.
+    /// Warnings about the configuration, logged before the server starts.
     private static func remarks(_ values: OptionValues) -> [Notice] {
         var notices: [Notice] = []
         func warn(_ message: String, _ fields: [(name: String, value: LogValue)]) {
@@ -200,7 +200,7 @@ package enum ServerCommandLine {
             let new = ServerOptions.renamed.first { $0.old == option.name }?.new
             let gate = FeatureGates.known.first { $0.flag == option.name }
             if let replacement = new.map({ "--\($0)" }) ?? gate.map({ "--feature-gates=\($0.name)=true" }) {
-                // Uses etcd's words where it has some. They say when etcd's own servers drop a flag; ours keep it.
+                // Uses etcd's message where there is one. It names the release in which etcd drops the flag; Covey keeps accepting it.
                 let isOf36 = option.name.hasPrefix("experimental-") && new != "backend-bbolt-freelist-type"
                 warn(
                     isOf36
@@ -266,7 +266,7 @@ package enum ServerCommandLine {
             Show the version.
 
           \(program) -h | --help
-            Show what every flag means.
+            Describe all flags.
 
           \(program) --config-file FILE
             Read the configuration from a file; other flags and environment variables are then ignored.
@@ -286,7 +286,7 @@ package enum ServerCommandLine {
                 (
                     "EXIT STATUS",
                     "0 after help or version, or when the server ends on its own; 1 when the configuration or the start fails; "
-                        + "2 for a flag that cannot be read. A signal ends the process by that signal, after an orderly stop."
+                        + "2 for an invalid flag. On a signal, the server shuts down gracefully and then terminates with that signal."
                 )
             ], environmentPrefix: "ETCD"
         ).text(ServerOptions.all)

@@ -140,7 +140,7 @@ extension ServerConfiguration {
         guard AuthTokenOptions(authToken) != nil else { throw ConfigurationError("auth: invalid auth options") }
     }
 
-    /// The side whose self-signed certificates cannot be made, because they would never be valid.
+    /// "peer" or "client" if that listener needs a self-signed certificate but the configured validity is zero.
     package var sideWithoutValidity: String? {
         guard selfSignedValidityYears == 0 else { return nil }
         if peerTLS.selfSigned && peerTLS.isEmpty { return "peer" }

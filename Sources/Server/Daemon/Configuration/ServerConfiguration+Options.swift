@@ -132,7 +132,7 @@ extension ServerConfiguration {
         guard !text.isEmpty else { return nil }
         guard let id = UInt64(text, radix: 16), id != 0, !text.hasPrefix("+") else {
             throw ConfigurationError(
-                "--\(flag) \(GoText.quote(text)) is no id: up to 16 hexadecimal digits, as `etcdctl member list` shows it")
+                "--\(flag) \(GoText.quote(text)) is not an ID: expected up to 16 hexadecimal digits, as in `etcdctl member list`")
         }
         return id
     }
@@ -203,7 +203,7 @@ extension ServerConfiguration {
         settings.rotation.maxBackups = Int(clamping: values.unsigned("access-log-max-files")) - 1
         guard settings.output.isEmpty else { return settings }
         for flag in ["access-log-calls", "access-log-prefixes", "access-log-max-size", "access-log-max-files"] where values.isSet(flag) {
-            throw ConfigurationError("--\(flag) has no effect without --access-log; say where the log goes: a file or systemd/journal")
+            throw ConfigurationError("--\(flag) has no effect without --access-log; set it to a file path or systemd/journal")
         }
         return settings
     }

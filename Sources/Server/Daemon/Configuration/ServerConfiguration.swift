@@ -1,4 +1,4 @@
-// The settings of a server: typed, complete and checked. The rest of the server never looks at a flag.
+// The server's settings: typed, complete and validated. The rest of the server never reads a flag.
 
 import CLI
 import Compatibility
@@ -21,7 +21,7 @@ package struct ServerConfiguration: Sendable {
         package var retentionText: String
     }
 
-    /// The certificates for one kind of listener, and its demands on those who connect.
+    /// The certificates of one kind of listener, and its requirements for connecting peers.
     package struct TLS: Sendable, Equatable {
         package var certFile = ""
         package var keyFile = ""
@@ -92,13 +92,13 @@ package struct ServerConfiguration: Sendable {
     package var clientAdmissionFile: String
     package var clientLimits: ClientLimitRules
     package var keepAlive: KeepAlive
-    /// 0 for as many as are useful on this machine.
+    /// The number of I/O threads; 0 chooses by the number of processors.
     package var loops: UInt64
     package var reusePort: Bool
     /// The member to which the data must belong; nil: see `DataOwner`.
     package var expectedMember: MemberID?
     package var expectedCluster: ClusterID?
-    /// A file outside the data directory; empty for none.
+    /// The path of the ack watermark file, outside the data directory; empty for none.
     package var promiseFile: String
     /// Whether to convert the data of an etcd server.
     package var importsEtcdData: Bool
@@ -114,7 +114,7 @@ package struct ServerConfiguration: Sendable {
     package var autoCompaction: AutoCompaction
     package var discovery: Discovery
     package var forceNewCluster: Bool
-    /// The release line that this server claims to belong to; nil for the cluster's own.
+    /// The etcd compatibility version; nil to follow the cluster version.
     package var level: Level?
     /// The v2 API was both requested and excluded.
     package var wantsV2AndNot = false

@@ -42,25 +42,25 @@ package enum ServerOptions {
 
     private static let member: [Option] = [
         Option("name", default: "default", "Name of this member, unique in its cluster.", group: "Member"),
-        Option("data-dir", "Folder of the member's state.", shownDefault: "${name}.etcd", group: "Member"),
-        Option("wal-dir", "Folder of the write-ahead log when it should be on another disk.", group: "Member"),
+        Option("data-dir", "Path to the data directory.", shownDefault: "${name}.etcd", group: "Member"),
+        Option("wal-dir", "Path to a dedicated directory for the write-ahead log.", group: "Member"),
         Option(
             "wal-direct-io", .bool, default: "true",
-            "Write the log past the page cache, where its file system allows that.", group: "Member"),
+            "Write the WAL with direct I/O, if the file system supports it.", group: "Member"),
         Option(
-            "expected-member-id", "Hexadecimal id of the member that must own the data; a server never starts on another member's.",
+            "expected-member-id", "Refuse to start unless the data directory belongs to this member ID (hexadecimal).",
             group: "Member"),
         Option(
             "promise-file",
-            "File outside of the data directory that remembers what this member has acknowledged: if the directory is put back from an "
-                + "old copy, the member does not vote until it has everything again.", group: "Member"),
-        Option("expected-cluster-id", "Hexadecimal id of the cluster that the data must belong to.", group: "Member"),
+            "File outside the data directory that records the last term and index that this member acknowledged. If the directory "
+                + "is rolled back to an older copy, the member does not vote until it has caught up.", group: "Member"),
+        Option("expected-cluster-id", "Refuse to start unless the data belongs to this cluster ID (hexadecimal).", group: "Member"),
         Option(
             "import-etcd-data", .bool,
-            "Take over a data directory that etcd 3.4 to 3.7 wrote, as the same member; what etcd had is kept there as member.etcd.",
+            "Import a data directory of etcd 3.4 to 3.7 and run as the same member. The original is kept in it as member.etcd.",
             group: "Member"),
         Option(
-            "snapshot-count", uint, default: "100000", "Applied entries between two snapshots of raft (from api-level 3.6 on 10000).",
+            "snapshot-count", uint, default: "100000", "Applied entries between Raft snapshots (10000 with --api-level 3.6 or later).",
             group: "Member"),
         Option(
             "snapshot-catchup-entries", uint, default: "5000", "Entries kept behind a snapshot for slow followers.",
@@ -96,23 +96,23 @@ package enum ServerOptions {
             "Most concurrent streams of one client connection.", group: "Member"),
         Option(
             "client-limits",
-            "What single clients may ask, by user, certificate name or address, * for each other one: 'batch requests=100 bytes=20MB "
-                + "reads=2, * requests=5000' (a second; large reads at a time).", group: "Member"),
+            "Per-client limits by user, certificate name or address (* for any other client): 'batch requests=100 bytes=20MB "
+                + "reads=2, * requests=5000' (requests and bytes per second; concurrent large reads).", group: "Member"),
         Option(
             "grpc-keepalive-min-time", .duration, default: "5s", "Shortest interval at which a client may ping.",
             group: "Member"),
         Option(
-            "grpc-keepalive-interval", .duration, default: "2h", "Interval of our pings to a quiet client (0: none).",
+            "grpc-keepalive-interval", .duration, default: "2h", "Interval of server pings on an idle connection (0: none).",
             group: "Member"),
         Option(
             "grpc-keepalive-timeout", .duration, default: "20s",
-            "How long to wait for the answer before closing (0: for ever).", group: "Member"),
+            "How long to wait for a ping response before closing the connection (0: forever).", group: "Member"),
         Option(
             "loops", uint, default: "0",
-            "Threads for connections: the member's own, and others for clients' TLS, HTTP/2 and small reads (0: with four processors or "
-                + "more there are others, which help while the member is busy).", group: "Member"),
+            "Number of I/O threads, including the main thread. Additional threads serve TLS, HTTP/2 and small reads (0: automatic; "
+                + "with four or more processors, additional threads help while the main thread is busy).", group: "Member"),
         Option("socket-reuse-port", .bool, "Set SO_REUSEPORT on listeners.", group: "Member"),
-        Option("socket-reuse-address", .bool, "Accepted for compatibility: listeners have it.", group: "Member"),
+        Option("socket-reuse-address", .bool, "Accepted for compatibility: SO_REUSEADDR is always set.", group: "Member"),
         Option("raft-read-timeout", .duration, default: "5s", "Accepted for compatibility: it is 5s.", group: "Member"),
         Option("raft-write-timeout", .duration, default: "5s", "Accepted for compatibility: it is 5s.", group: "Member"),
         Option("memory-mlock", .bool, "Accepted for compatibility.", group: "Member"),
@@ -132,12 +132,12 @@ package enum ServerOptions {
             of: ["new", "existing"], "initial-cluster-state", "new",
             "Whether this is a 'new' cluster or one that is 'existing'.", group: "Clustering"),
         Option(
-            "initial-cluster-token", default: "etcd-cluster", "A word that distinguishes clusters with equal URLs.",
+            "initial-cluster-token", default: "etcd-cluster", "Token that distinguishes clusters with the same URLs.",
             group: "Clustering"),
         Option(
             "strict-reconfig-check", .bool, default: "true", "Refuse membership changes that would lose the quorum.",
             group: "Clustering"),
-        Option("pre-vote", .bool, default: "true", "Ask before standing for election.", group: "Clustering"),
+        Option("pre-vote", .bool, default: "true", "Run a Raft pre-vote phase before each election.", group: "Clustering"),
         Option(
             "auto-compaction-mode", default: "periodic", "'periodic' or 'revision'.", group: "Clustering",
             choices: ["periodic", "revision"]),
@@ -151,15 +151,15 @@ package enum ServerOptions {
         Option("discovery-endpoints", "Endpoints of the discovery service (v3), comma separated.", group: "Clustering"),
         Option(
             "discovery-dial-timeout", .duration, default: "2s",
-            "Longest wait for a connection to the discovery service.", group: "Clustering"),
+            "Timeout for connecting to the discovery service.", group: "Clustering"),
         Option(
             "discovery-request-timeout", .duration, default: "5s",
-            "Longest wait for an answer of the discovery service.", group: "Clustering"),
+            "Timeout of a request to the discovery service.", group: "Clustering"),
         Option(
             "discovery-keepalive-time", .duration, default: "2s", "Interval of pings to the discovery service.",
             group: "Clustering"),
         Option(
-            "discovery-keepalive-timeout", .duration, default: "6s", "Longest wait for the answer to such a ping.",
+            "discovery-keepalive-timeout", .duration, default: "6s", "Timeout of a ping to the discovery service.",
             group: "Clustering"),
         Option(
             "discovery-insecure-transport", .bool, default: "true", "Talk to the discovery service without TLS.",
@@ -168,7 +168,7 @@ package enum ServerOptions {
             "discovery-insecure-skip-tls-verify", .bool, "Do not verify the discovery service's certificate.",
             group: "Clustering"),
         Option("discovery-cert", "Client certificate for the discovery service.", group: "Clustering"),
-        Option("discovery-key", "Its key.", group: "Clustering"),
+        Option("discovery-key", "Private key for --discovery-cert.", group: "Clustering"),
         Option("discovery-cacert", "CA of the discovery service.", group: "Clustering"),
         Option("discovery-user", "user[:password] for the discovery service.", group: "Clustering"),
         Option("discovery-password", "Password for the discovery service.", group: "Clustering"),
@@ -179,7 +179,7 @@ package enum ServerOptions {
             group: "Clustering"),
         one(
             of: ["auto"] + Level.all.map(\.name), "api-level", "auto",
-            "Release of etcd to behave like: 3.5, 3.6, 3.7, or auto, which follows the cluster. A cluster has its lowest member's level.",
+            "etcd compatibility version: 3.5, 3.6, 3.7, or auto to follow the cluster version, which is the lowest of all members.",
             group: "Clustering",
             reason: { "\(GoText.quote($0)) is none of auto, \(Level.all.map(\.name).joined(separator: ", "))" }),
         Option("enable-v2", .bool, "Accepted for compatibility.", group: "Clustering"),
@@ -190,8 +190,8 @@ package enum ServerOptions {
     ]
 
     private static let security: [Option] = [
-        Option("cert-file", "Certificate shown to clients.", group: "Security"),
-        Option("key-file", "Its key.", group: "Security"),
+        Option("cert-file", "Certificate presented to clients.", group: "Security"),
+        Option("key-file", "Private key for --cert-file.", group: "Security"),
         Option("client-cert-file", "Accepted for compatibility.", group: "Security"),
         Option("client-key-file", "Accepted for compatibility.", group: "Security"),
         Option("client-cert-auth", .bool, "Require certificates of clients.", group: "Security"),
@@ -204,10 +204,10 @@ package enum ServerOptions {
             group: "Security"),
         Option("trusted-ca-file", "CA of client certificates.", group: "Security"),
         Option("auto-tls", .bool, "Make a self-signed certificate for the client URLs.", group: "Security"),
-        Option("peer-cert-file", "Certificate shown to other members.", group: "Security"),
-        Option("peer-key-file", "Its key.", group: "Security"),
+        Option("peer-cert-file", "Certificate presented to other members.", group: "Security"),
+        Option("peer-key-file", "Private key for --peer-cert-file.", group: "Security"),
         Option("peer-client-cert-file", "Certificate used to connect to other members.", group: "Security"),
-        Option("peer-client-key-file", "Its key.", group: "Security"),
+        Option("peer-client-key-file", "Private key for --peer-client-cert-file.", group: "Security"),
         Option("peer-client-cert-auth", .bool, "Require certificates of other members.", group: "Security"),
         Option("peer-trusted-ca-file", "CA of the members' certificates.", group: "Security"),
         Option("peer-auto-tls", .bool, "Make a self-signed certificate for the peer URLs.", group: "Security"),
@@ -254,16 +254,16 @@ package enum ServerOptions {
             "listen-metrics-urls", "", "More URLs for /metrics and the health checks.",
             group: "Profiling and Monitoring"),
         Option(
-            "enable-distributed-tracing", .bool, "Sends traces of calls to an OpenTelemetry collector.",
+            "enable-distributed-tracing", .bool, "Send traces of calls to an OpenTelemetry collector.",
             group: "Profiling and Monitoring"),
         Option(
-            "distributed-tracing-address", default: "localhost:4317", "The collector, which takes OTLP over gRPC without TLS.",
+            "distributed-tracing-address", default: "localhost:4317", "Address of the collector (OTLP over gRPC, without TLS).",
             group: "Profiling and Monitoring"),
         Option("distributed-tracing-service-name", default: "etcd", "The service's name in traces.", group: "Profiling and Monitoring"),
         Option("distributed-tracing-instance-id", "The name of this member in traces.", group: "Profiling and Monitoring"),
         Option(
             "distributed-tracing-sampling-rate", int, default: "0",
-            "Of a million calls whose callers record no trace, so many are traced. Callers who do are always followed.",
+            "Calls to sample per million. Calls that belong to a sampled trace of the client are always traced.",
             group: "Profiling and Monitoring"),
     ]
 
@@ -287,19 +287,19 @@ package enum ServerOptions {
             group: "Logging"),
         Option(
             "access-log", .text,
-            "Record who asked for which keys, never their values: in this file, or in 'systemd/journal'. Empty: record nothing.",
+            "Log which clients access which keys (never values) to this file or to 'systemd/journal'. Empty disables the log.",
             group: "Logging",
             check: { $0.isEmpty || $0.hasPrefix("/") || $0 == AccessWriter.journal ? nil : "want an absolute path, or systemd/journal" }),
         one(
-            of: ["writes", "reads", "all"], "access-log-calls", "writes", "Which calls the access log has: writes, reads or all.",
+            of: ["writes", "reads", "all"], "access-log-calls", "writes", "Which calls the access log records: writes, reads or all.",
             group: "Logging"),
         Option(
-            "access-log-prefixes", "Prefixes of the keys the access log is about, comma separated (empty: all keys).", group: "Logging"),
+            "access-log-prefixes", "Key prefixes that the access log covers, comma separated (empty: all keys).", group: "Logging"),
         Option(
             "access-log-max-size", uint, default: "100", "Megabytes after which the access log starts a new file.", group: "Logging",
             check: atLeastOne),
         Option(
-            "access-log-max-files", uint, default: "5", "How many files of the access log are kept, the present one included.",
+            "access-log-max-files", uint, default: "5", "How many files of the access log are kept, including the current one.",
             group: "Logging", check: { $0 == "1" ? "want 2 or more" : atLeastOne($0) }),
     ]
 
@@ -315,7 +315,7 @@ package enum ServerOptions {
             "Interval of comparing hashes of compacted revisions.", group: "Features"),
         Option(
             "scrub-interval", .duration, default: "24h0m0s",
-            "Time in which the whole store is read once and compared with its checksums (0: never).", group: "Features"),
+            "Period in which all checksums in the store are verified once (0: never).", group: "Features"),
         Option("compaction-batch-limit", int, default: "0", "Accepted for compatibility.", group: "Features"),
         Option("compaction-sleep-interval", .duration, "Accepted for compatibility.", group: "Features"),
         Option(
@@ -335,8 +335,8 @@ package enum ServerOptions {
     ]
 
     private static let unsafeAndGeneral: [Option] = [
-        Option("force-new-cluster", .bool, "Start alone with the data of a lost cluster.", group: "Unsafe features"),
-        Option("unsafe-no-fsync", .bool, "Accepted for compatibility: the disk is waited for.", group: "Unsafe features"),
+        Option("force-new-cluster", .bool, "Force a new one-member cluster from this member's data.", group: "Unsafe features"),
+        Option("unsafe-no-fsync", .bool, "Accepted for compatibility: writes are always synced.", group: "Unsafe features"),
         Option("config-file", "Configuration file; other flags and variables are then ignored.", group: "General"),
         Option("version", .bool, "Print the version and exit.", group: "General"),
         Option(
@@ -407,7 +407,7 @@ package enum ServerOptions {
         ("log-output", "log-outputs"),
     ]
 
-    /// What etcd says from 3.6 on when one of these flags is given, with whatever value.
+    /// The warnings that etcd 3.6 and later log when one of these flags is set.
     package static let deprecated = [
         "max-snapshots": "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
         "v2-deprecation":

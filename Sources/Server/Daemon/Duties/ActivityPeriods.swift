@@ -1,4 +1,4 @@
-// Which prefixes are busy is told of the last hour, in periods of five minutes. The store has no clock: it is told when one is over.
+// Rotates the per-prefix activity counters every five minutes; they cover the last hour. The store has no clock, so a timer drives it.
 
 import Linux
 import MVCC

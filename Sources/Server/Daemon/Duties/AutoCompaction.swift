@@ -1,5 +1,5 @@
 // Deletes old revisions automatically when configured, by age (`periodic`) or by number (`revision`). Only the leader proposes
-// compactions. Every member keeps count, so that a new leader can go on at once.
+// compactions. Every member keeps count, so that a new leader can continue at once.
 
 import GRPC
 import Primitives
@@ -20,7 +20,7 @@ package final class AutoCompaction {
     private unowned let member: ReplicaServer
     private let rule: Rule
     private let report: (String, [(String, String)]) -> Void
-    /// In periodic mode, the revisions at earlier looks, oldest first.
+    /// In periodic mode, the revision sampled at each interval, oldest first.
     private var samples: [Int64] = []
     private var sinceCompaction = 0
     private var lastCompacted: Int64 = 0

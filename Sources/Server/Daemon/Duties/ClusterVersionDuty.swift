@@ -1,5 +1,5 @@
-// The leader sets the cluster's version to the lowest version of its members. It asks them every few seconds, and at once when its
-// term begins. A downgrade lowers the version, and ends when every member runs the lower release.
+// The leader sets the cluster version to the lowest version of its members. It polls them every few seconds, and immediately when its term
+// begins. A downgrade lowers the version, and ends when every member runs the lower release.
 
 import Compatibility
 import Primitives
@@ -8,8 +8,8 @@ import StateMachine
 
 package final class ClusterVersionDuty {
     private static let interval: UInt64 = 4_000_000_000
-    /// How long the version of a new cluster waits for members that do not answer yet. Without them it would be 3.0, which says
-    /// nothing.
+    /// How long a new cluster waits for unreachable members before it sets its version. Without them the version would be the uninformative
+    /// 3.0.
     private static let patience: UInt64 = 2_000_000_000
     private static let pause: UInt64 = 100_000_000
 

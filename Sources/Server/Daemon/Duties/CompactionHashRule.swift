@@ -1,9 +1,9 @@
 // Decides which members are wrong when their hashes of one compaction differ: those that disagree with a majority of all members.
-// When no hash has a majority, nobody can say which member is wrong, and the whole cluster is suspected.
+// If no hash has a majority, the corrupt member cannot be identified, and the whole cluster is suspected.
 //
 //     A (leader) 7, B 7, C 9           C is corrupt
 //     A (leader) 7, B 9, C 9           A, the leader itself, is corrupt
-//     A (leader) 7, B 9, C no answer   nobody knows
+//     A (leader) 7, B 9, C unreachable   undecided
 //
 // Only hashes over the same stretch of history can be compared. Members are therefore skipped when their previous compaction was a
 // different one, when they have restarted since, or when their release has no such check.
@@ -12,7 +12,7 @@ import MVCC
 import Primitives
 
 package struct CompactionHashRule {
-    /// A member's answer when asked for its hash at the leader's compacted revision.
+    /// A member's response when asked for its hash at the leader's compacted revision.
     package enum Answer: Equatable, Sendable {
         case hash(UInt32, compactRevision: Int64)
         case none(reason: String)
@@ -36,7 +36,7 @@ package struct CompactionHashRule {
     package var compared: Int
     /// The members that could not be compared, and why.
     package var skipped: [(member: MemberID, reason: String)]
-    /// Every hash that was found with the members that have it: the leader's first, then in the order of the answers.
+    /// Every hash that was found with the members that have it: the leader's first, then in the order of the responses.
     package var holders: [(hash: UInt32, members: [MemberID])]
 
     /// `answers` must contain every other member of the cluster, including learners and those that did not answer.

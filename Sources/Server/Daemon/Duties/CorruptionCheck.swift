@@ -4,9 +4,9 @@
 //     from time to time, the leader  at its current revision                        --corrupt-check-time
 //     from time to time, the leader  at the last compactions, by remembered hashes  --feature-gates=CompactHashCheck=true
 //
-// The last one costs only the question, because every member computed the hash when it compacted. A difference found at run time
-// raises the CORRUPT alarm: a cluster whose members answer differently must not carry on quietly. On every occasion the
-// majority decides who is wrong (`CompactionHashRule`); no single member is the reference.
+// The last check is cheap, because every member computed the hash when it compacted. A mismatch found at run time raises the CORRUPT alarm,
+// because an inconsistent cluster must not keep running silently. In every check the majority decides which member is corrupt
+// (`CompactionHashRule`); no single member is the reference.
 
 import GRPC
 import JSON
@@ -25,7 +25,7 @@ package final class CorruptionCheck {
 
     private enum Occasion { case stores, compactions }
 
-    /// Lines that operators should see.
+    /// Log messages that are written as warnings.
     static let mismatch = "Detected compaction hash mismatch"
     static let skipped = "Skipped peer's hash"
     static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
@@ -69,7 +69,7 @@ package final class CorruptionCheck {
     // MARK: Before serving
 
     /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
-    /// first, the member serves and the check goes on, so `done` may be called again.
+    /// first, the member serves and the check continues, so `done` may be called again.
     package func initial(_ done: @escaping (String?) -> Void) {
         report("starting initial corruption check", [("timeout", "7s")])
         attemptInitial(done)
@@ -87,7 +87,7 @@ package final class CorruptionCheck {
                 case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
                 case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
                 case _ where !rule.hasMajority:
-                    // A member must be able to serve local calls without a quorum, unless it has a reason for doubt.
+                    // A member must be able to serve local calls without a quorum, unless a mismatch has been seen.
                     if !hasSeenMismatch, !servesUnchecked {
                         servesUnchecked = true
                         report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
@@ -165,7 +165,7 @@ package final class CorruptionCheck {
         switch rule(own, answers).verdict {
         case .alike, .partly: break
         case .corrupt(let members): for id in members { accuse(id, at: own.revision, "different hash") }
-        case .undecided: accuse(.none, at: own.revision, "no hash is that of a majority")
+        case .undecided: accuse(.none, at: own.revision, "no hash has a majority")
         }
     }
 
@@ -213,7 +213,7 @@ package final class CorruptionCheck {
             for id in members { accuse(id, at: own.revision, "different hash of a compaction") }
         case .undecided:
             reportMismatch(rule, revisions)
-            accuse(.none, at: own.revision, "no hash of the compaction is that of a majority")
+            accuse(.none, at: own.revision, "no compaction hash has a majority")
         }
         return true
     }
@@ -236,13 +236,13 @@ package final class CorruptionCheck {
         member.propose(request, identity: member.rootIdentity, .nobody)
     }
 
-    // MARK: Asking
+    // MARK: Fetching hashes
 
     typealias Answered = (id: MemberID, answer: Result<Hash, PeerFailure>)
 
     private var others: [MemberRecord] { api.state.membership.members.filter { $0.id != member.identity.member } }
 
-    /// Asks the other members for their hashes at a revision; each answers with a hash or a reason.
+    /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
     private func ask(at revision: Int64, _ done: @escaping ([Answered]) -> Void) {
         let others = others
         guard let transport = member.transport, !others.isEmpty else { return done([]) }
@@ -261,7 +261,7 @@ package final class CorruptionCheck {
     static func hash(in response: PeerResponse) -> Result<Hash, PeerFailure> {
         guard response.status == 200 else { return .failure(PeerFailure(description: response.text)) }
         guard let object = try? JSONValue(parsing: response.body) else {
-            return .failure(PeerFailure(description: "the answer is not JSON"))
+            return .failure(PeerFailure(description: "the response is not JSON"))
         }
         return .success(
             Hash(

@@ -1,6 +1,6 @@
-// Saves the index of a large store from time to time, so that a start after a crash need not read all revisions. The member's thread goes
-// through some keys, and another one writes what they were (`MVCC/SavedKeys`). With a million keys that takes a second or two, and a fifth
-// of the member's time at most.
+// Periodically saves the key index of a large store, so that a start after a crash need not read all revisions. The main thread walks the
+// keys in small steps, and a worker writes them to a file (`MVCC/SavedKeys`). A million keys take one or two seconds, and at most a fifth
+// of the main thread's time.
 
 import LMDB
 import Linux
@@ -11,14 +11,14 @@ import StateMachine
 final class IndexSaving {
     /// A start takes two seconds for a million revisions that were not saved.
     static let revisionsMin = 2_000_000
-    /// The index of a million keys. A smaller one is made in a second, however many revisions there were.
+    /// The size of the index of a million keys. A smaller index is rebuilt within a second, regardless of the number of revisions.
     static let bytesMin = 60 << 20
     private static let lookInterval: UInt64 = 1_000_000_000
-    /// These take a tenth of a millisecond or two.
+    /// One step takes 0.1 to 0.2 ms.
     private static let keysInStep = 1_000
     private static let pause: UInt64 = 1_000_000
     private static let portionBytes = 1 << 20
-    /// After an error, which is probably a full disk.
+    /// The retry delay after an error, which is probably a full disk.
     private static let patience: UInt64 = 600_000_000_000
 
     private final class Job {
@@ -57,7 +57,7 @@ final class IndexSaving {
     private func look() {
         guard !member.isStopped else { return }
         let kv = member.state.kv
-        // To save four keys for each revision costs the disk less than it cost to write these.
+        // Saving at most four keys per new revision costs less disk I/O than writing those revisions did.
         guard kv.indexUsedBytes >= bytesMin, kv.unsavedRevisions >= max(revisionsMin, kv.keyCount / 4) else {
             return schedule(Self.lookInterval)
         }
@@ -72,7 +72,7 @@ final class IndexSaving {
         schedule(Self.patience)
     }
 
-    /// False when another member's store has replaced this one.
+    /// Returns false, and abandons the job, if the member has stopped or a snapshot has replaced the store.
     private func goesOn(_ job: Job) -> Bool {
         if !member.isStopped, member.store === job.store { return true }
         job.file.giveUp()
@@ -99,7 +99,7 @@ final class IndexSaving {
         }
     }
 
-    /// What was changed while the index was written must be in the store before the index counts.
+    /// Changes made while the index was being written must be committed to the store before the index becomes valid.
     private func use(_ job: Job) {
         guard goesOn(job) else { return }
         guard member.longEntry == nil else {

@@ -1,5 +1,5 @@
-// Returns memory that the member no longer needs. Once it serves, most of its program never runs again, and pages of the store that
-// were read some time ago can be left to the system's cache. Free parts of the heap would otherwise add up as it fragments.
+// Releases memory that the member no longer needs: startup code that never runs again, store pages that can be left to the page cache, and
+// free parts of the heap, which would otherwise accumulate through fragmentation.
 
 import LMDB
 import Linux
@@ -10,7 +10,7 @@ final class MappedMemory {
     /// Smaller amounts are left alone, because every 64 KiB that is needed again costs a page fault.
     private static let bytesMost = 32 << 20
 
-    /// The allocator is locked while the heap is trimmed, so that is done only in every so many intervals.
+    /// Trimming the heap locks the allocator, so it runs only once in this many intervals.
     private static let intervalsPerTrim = 3
 
     private unowned let member: ReplicaServer
@@ -20,7 +20,7 @@ final class MappedMemory {
     init(_ member: ReplicaServer) {
         self.member = member
         Self.letGoOfProgram()
-        // By the first regular look, peers and clients have connected.
+        // Release code pages again after the first interval, when peers and clients have connected.
         schedule { [unowned member] in member.transfers.run(member.loop, Self.letGoOfProgram) {} }
     }
 

@@ -1,4 +1,4 @@
-// Asks every member for its version with GET /version at its peer URLs. A member that does not answer has no version.
+// Fetches every member's version with GET /version on its peer URLs. The version of an unreachable member is nil.
 
 import Compatibility
 import JSON
@@ -8,7 +8,7 @@ package final class MemberVersions {
     private static let timeout: UInt64 = 5_000_000_000
 
     private unowned let member: ReplicaServer
-    /// Called for members that cannot be asked.
+    /// Logs members that cannot be reached.
     private let report: (String, [(String, String)]) -> Void
 
     package init(_ member: ReplicaServer, report: @escaping (String, [(String, String)]) -> Void) {
@@ -39,7 +39,7 @@ package final class MemberVersions {
         }
     }
 
-    /// `etcdserver` or `etcdcluster` of an answer.
+    /// `etcdserver` or `etcdcluster` of a response.
     static func version(_ name: String, in response: PeerResponse) -> ClusterVersion? {
         guard response.status == 200, let object = try? JSONValue(parsing: response.body) else { return nil }
         return object[name]?.string.flatMap { ClusterVersion($0) }

@@ -1,8 +1,8 @@
 // Publishes the member's name and client URLs once it runs. This is repeated until the entry is applied. The member serves clients
 // only after that, so that anybody who learns its address can use it.
 //
-// The form of the entry depends on who will read the log (MembershipForm). The cluster's version decides it, once there is one. In
-// a new cluster, or one with members of 3.4, all members are asked.
+// The entry's encoding depends on the releases that will read the log (`MembershipForm`). The cluster version decides, once it is set. In a
+// new cluster, or one with 3.4 members, the versions of all members are fetched.
 
 import Compatibility
 import GRPC
@@ -12,10 +12,10 @@ import StateMachine
 
 package final class Publication {
     private static let pause: UInt64 = 500_000_000
-    /// The pause between two looks at the members. After enough looks, a silent member is assumed to run a current release.
+    /// The polling interval. After `looksMax` polls, an unreachable member is assumed to run a current release.
     private static let lookPause: UInt64 = 50_000_000
     private static let looksMax = 60
-    /// One in this many looks asks the members; the others only check whether the cluster has a version meanwhile.
+    /// Only one in this many polls fetches the members' versions. The others check whether the cluster version has been set.
     private static let looksPerQuestion = 4
 
     private let member: ReplicaServer

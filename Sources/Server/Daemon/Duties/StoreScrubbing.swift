@@ -1,6 +1,6 @@
-// Reads the whole store once in a set time, a mebibyte after the other, so that a bit that the disk has lost is found before somebody
-// needs it. Another thread does it, when the processor has nothing better to do. The first time takes an hour at most, if the member
-// began with a saved index instead of reading all records.
+// Verifies the checksums of the whole store once per interval, one MiB at a time, so that bit rot is found before the data is needed. The
+// work runs on a low-priority thread. If the member started from a saved index instead of reading all records, the first pass takes at most
+// an hour.
 
 import LMDB
 import Linux
@@ -8,9 +8,9 @@ import Primitives
 
 final class StoreScrubbing {
     private static let stepBytes = 1 << 20
-    /// A short time would ask the disk for too much.
+    /// Limits the disk load when the interval is short.
     private static let pauseMin: UInt64 = 10_000_000
-    /// The time for the first round, if the start has not read the records itself.
+    /// The duration of the first pass, if the records were not all read at startup.
     private static let firstInterval: UInt64 = 3_600_000_000_000
 
     private unowned let member: ReplicaServer
@@ -43,7 +43,7 @@ final class StoreScrubbing {
 
     private func step() {
         guard !member.isStopped else { return }
-        // The store may be another one by the next step, when a snapshot has replaced it.
+        // A snapshot may replace the store between two steps.
         let (store, start) = (member.store, progress)
         worker.run(
             member.loop,
@@ -58,7 +58,7 @@ final class StoreScrubbing {
         var again = false
         switch result {
         case .failure(let damage as StoreDamage): return onDamage(damage)
-        case .failure(let error): report("cannot compare the store with its checksums", [("error", "\(error)")])
+        case .failure(let error): report("failed to verify the store's checksums", [("error", "\(error)")])
         case .success(let new):
             progress = new
             again = new.bytes == 0 && !new.isAtEnd
@@ -66,7 +66,7 @@ final class StoreScrubbing {
             member.metrics.storeCheckedBytes += UInt64(new.bytes)
             if new.isAtEnd {
                 member.metrics.storeCheckedAt = Clock.wall() / 1_000_000_000
-                report("compared the whole store with its checksums", [("records", "\(records)")])
+                report("verified the checksums of the whole store", [("records", "\(records)")])
                 (records, isReadOnce) = (0, true)
             }
         }

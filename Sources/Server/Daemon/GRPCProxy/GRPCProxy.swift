@@ -1,8 +1,8 @@
-// One address in front of a cluster. Unlike the gateway, which copies bytes, this proxy speaks gRPC. The calls of many clients
-// share a few connections to the members, are spread over the members that serve, and are repeated elsewhere where that is
-// harmless. Answers to MemberList name the proxies, so that clients that ask for members keep using them.
+// A gRPC proxy: one address in front of a cluster. Unlike the TCP proxy, it decodes calls. The calls of many clients share a few
+// connections, are balanced across the healthy members, and are retried on another member where that is safe. MemberList responses list the
+// proxies, so that clients that refresh their endpoints keep using them.
 //
-// One loop handles both sides: a call goes to the pool, and its answer back to the connection it came from, without another thread
+// One loop handles both sides: a call goes to the pool, and its response back to the connection it came from, without another thread
 // in between. Everything here belongs to the loop's thread.
 
 import CoveyClient
@@ -126,7 +126,7 @@ final class GRPCProxy {
         return bytes
     }
 
-    /// A message that cannot be decoded is not repeated; the member says what is wrong with it.
+    /// A malformed request is not retried. The member reports the decoding error.
     private static func isSafe(_ method: MethodDescriptor, _ message: RawSpan) -> Bool {
         switch method.path {
         case RPC.KV.txn.path: (try? TxnRequest(decoding: message)).map { RetryRules.isSafe(method, $0) } ?? false
@@ -147,6 +147,6 @@ private final class Question: CallSink {
 
     func ended(_ result: CallResult) {
         guard result.status.isOK else { return done(.failure(result.status)) }
-        done(answer.map { .success($0) } ?? .failure(GRPCStatus(.internal, "no answer")))
+        done(answer.map { .success($0) } ?? .failure(GRPCStatus(.internal, "no response message")))
     }
 }

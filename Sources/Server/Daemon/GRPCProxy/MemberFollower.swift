@@ -1,5 +1,5 @@
-// With --endpoints-auto-sync-interval the proxy regularly asks the cluster for its members and uses the new list, so it keeps
-// working after its first members are gone.
+// With --endpoints-auto-sync-interval, the proxy periodically refreshes its endpoints from the member list, so that it keeps working after
+// its initial members are gone.
 
 import CoveyClient
 import GRPC
@@ -34,9 +34,9 @@ final class MemberFollower {
     private func ask() {
         proxy.ask(RPC.Cluster.memberList, MemberListRequest(linearizable: true), seconds: Self.timeoutSeconds) { [self] answer in
             switch answer {
-            case .failure(let status): logger.warn("failed to ask for the cluster's members", ["error": .text(status.message)])
+            case .failure(let status): logger.warn("failed to fetch the member list", ["error": .text(status.message)])
             case .success(let bytes):
-                // An unreadable answer changes nothing.
+                // An unreadable response changes nothing.
                 if let list = try? MemberListResponse(decoding: bytes) { follow(list.members) }
             }
             start()

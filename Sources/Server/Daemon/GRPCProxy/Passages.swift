@@ -55,7 +55,7 @@ final class UnaryPassage: CallSink, CallObserver {
             proxy.pool.loop.schedule(after: pause.nanoseconds) { [self] in submit() }
             return
         }
-        finish(result.status.isOK ? GRPCStatus(.internal, "no message in the answer to a unary call") : result.status)
+        finish(result.status.isOK ? GRPCStatus(.internal, "no message in the response to a unary call") : result.status)
     }
 
     private func reply(_ answer: [UInt8]) {
@@ -80,7 +80,7 @@ final class UnaryPassage: CallSink, CallObserver {
 }
 
 final class StreamPassage: StreamHandler, CallSink {
-    /// The limit for clients that send more than their member takes.
+    /// The most bytes buffered for a client that sends faster than its member reads.
     private static let waitingBytesMax = 8 << 20
 
     private let proxy: GRPCProxy
@@ -105,7 +105,7 @@ final class StreamPassage: StreamHandler, CallSink {
         do throws(WireError) {
             let rewritten = try proxy.namespace?.request(method.path, message)
             let waiting = pending.send(GRPCProxy.framed(message, instead: rewritten))
-            if waiting > Self.waitingBytesMax { end(GRPCStatus(.resourceExhausted, "more is sent than the member takes")) }
+            if waiting > Self.waitingBytesMax { end(GRPCStatus(.resourceExhausted, "the client sends faster than the member reads")) }
         } catch { end(GRPCStatus(.internal, "grpc: error unmarshalling request: \(error)")) }
     }
 

@@ -1,5 +1,5 @@
-// Decides which addresses clients get when they ask for the cluster's members: this proxy's, or, with --resolver-prefix, those of
-// all proxies registered under the prefix. Each proxy keeps its entry there with a lease, so that one that stops is soon forgotten:
+// Serves MemberList. It returns this proxy's address or, with --resolver-prefix, the addresses of all proxies registered under the prefix.
+// Each proxy attaches its entry to a lease, so that the entry of a stopped proxy expires:
 //
 //     PREFIX/ADDRESS     {"Op":0,"Addr":"ADDRESS","Metadata":"{\"name\":\"HOST\"}"}
 
@@ -31,7 +31,7 @@ final class ProxyMembers {
         self.logger = logger
     }
 
-    // MARK: Answers
+    // MARK: MemberList
 
     func answer(_ call: Call) {
         let alone = Protobuf.Member(name: name, clientURLs: [advertised])
@@ -59,14 +59,14 @@ final class ProxyMembers {
         return JSONValue.object([.init("Op", .number(0)), .init("Addr", .string(advertised)), .init("Metadata", .string(metadata))]).text()
     }
 
-    /// Nil when the line does not describe a proxy.
+    /// Decodes a registration. Returns nil if the value does not describe a proxy.
     static func member(_ line: [UInt8]) -> Protobuf.Member? {
         guard let value = try? JSONValue(parsing: line), let address = value["Addr"]?.string else { return nil }
         let metadata = value["Metadata"]?.string.flatMap { try? JSONValue(parsing: Array($0.utf8)) }
         return Protobuf.Member(name: metadata?["name"]?.string ?? "", clientURLs: [address])
     }
 
-    // MARK: Its own line
+    // MARK: Registration
 
     func register() {
         guard !folder.isEmpty else { return }
@@ -87,7 +87,7 @@ final class ProxyMembers {
     private func keep(_ lease: Int64) {
         proxy.pool.loop.schedule(after: UInt64(max(ttl, 1)) * 333_000_000) { [self] in
             proxy.ask(RPC.Lease.leaseKeepAlive, LeaseKeepAliveRequest(id: lease), seconds: Self.timeoutSeconds) { [self] answer in
-                // A lost lease and its entry are created anew. A member that is away for a moment is asked again.
+                // An expired lease and its entry are recreated. After any other failure the renewal is retried.
                 if case .success(let bytes) = answer, let kept = try? LeaseKeepAliveResponse(decoding: bytes), kept.ttl <= 0 {
                     return register()
                 }

@@ -1,5 +1,5 @@
 // --namespace shows clients of the proxy only the keys under a prefix, as if there were no others. The prefix is added to the keys
-// of requests and removed from those of answers. Methods that cannot be confined to the prefix are refused.
+// of requests and removed from those of responses. Methods that cannot be confined to the prefix are refused.
 
 import GRPC
 import Primitives
@@ -86,7 +86,7 @@ struct ProxyNamespace {
         }
     }
 
-    // MARK: Inside
+    // MARK: Adding the prefix
 
     /// An empty key without a range end stays empty, so that the member refuses it.
     private func inside(_ key: [UInt8], _ end: [UInt8]) -> (key: [UInt8], end: [UInt8]) {
@@ -154,7 +154,7 @@ struct ProxyNamespace {
         return WatchRequest(requestUnion: .createRequest(create))
     }
 
-    // MARK: Outside
+    // MARK: Removing the prefix
 
     private func outside(_ leader: LeaderKey) -> LeaderKey {
         let (name, key) = (leader.name.dropFirst(prefix.count), leader.key.dropFirst(prefix.count))

@@ -1,4 +1,4 @@
-// The plain HTTP pages of a proxy: the cluster's health as seen through it, a member's metrics, and its own.
+// The proxy's HTTP endpoints: the cluster's health as seen through the proxy, a member's metrics, and the proxy's own metrics.
 //
 //   /health          a read through the cluster              /metrics         of one of the members
 //   /proxy/health    the same and a watch, through this      /proxy/metrics   of this process
@@ -61,7 +61,7 @@ final class ProxyPages {
     private func health(through proxy: GRPCProxy, _ done: @escaping (_ reason: String?) -> Void) {
         proxy.ask(RPC.KV.range, RangeRequest(key: Self.healthKey), seconds: 1) { answer in
             switch answer {
-            // If the read is not permitted, a working cluster said so.
+            // "Permission denied" also proves that the cluster works.
             case .success, .failure(EtcdError.permissionDenied): done(nil)
             case .failure(let status): done("GET ERROR:\(status.message)")
             }
@@ -97,7 +97,7 @@ final class ProxyPages {
         PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], text)
     }
 
-    /// Forwards the page of the first member that answers.
+    /// Relays /metrics from the first member that responds.
     private func relay(_ answer: @escaping (PlainResponse) -> Void) {
         PeerFetch.start(PeerRequest(urls, "/metrics"), http) { result in
             guard case .success(let page) = result, page.status == 200 else { return answer(.text(500, "Internal server error")) }

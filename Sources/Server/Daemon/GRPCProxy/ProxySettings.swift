@@ -66,7 +66,7 @@ struct ProxySettings {
         notices = Self.notices(values)
     }
 
-    // MARK: To the members
+    // MARK: Connections to members
 
     private static func cluster(_ values: OptionValues) throws -> ClientConfiguration {
         let found = try ServiceEndpoints.find(values)
@@ -84,7 +84,7 @@ struct ProxySettings {
                 insecureSkipVerify: skipsVerification)
         }
         if !certificate.isEmpty {
-            // With such a name, members would take every client of the proxy for that user.
+            // With a common name, members would authenticate every client of the proxy as that user.
             let name = try Certificate.load(certificate).first?.commonName ?? ""
             guard name.isEmpty else {
                 throw Refusal("cert has non empty Common Name (\(name)): \(certificate); clients would all be that user")
@@ -98,7 +98,7 @@ struct ProxySettings {
         return configuration
     }
 
-    // MARK: To itself
+    // MARK: Connection to itself
 
     /// Lets the proxy check itself as a client would, for /proxy/health; nil without an advertised address.
     var itself: ClientConfiguration? {
@@ -106,7 +106,7 @@ struct ProxySettings {
         var configuration = cluster
         let scheme = tls == nil ? "http://" : "https://"
         configuration.endpoints = [advertised.contains("://") ? advertised : scheme + advertised]
-        // Clients may need a certificate. Like etcd's proxy, it uses its own, which comes from the same authority.
+        // Clients may need a certificate. Like etcd's proxy, it uses its own, which comes from the same CA.
         configuration.tls = tls.map { own in
             .init(
                 trustedCA: own.trustedCAFiles.first ?? cluster.tls?.trustedCA, certificate: own.certificateFile, key: own.keyFile,
@@ -115,7 +115,7 @@ struct ProxySettings {
         return configuration
     }
 
-    // MARK: To the clients
+    // MARK: Connections from clients
 
     private static func tls(_ values: OptionValues) throws -> TLSConfiguration? {
         var (certificate, key) = (values.text("cert-file"), values.text("key-file"))
@@ -143,8 +143,8 @@ struct ProxySettings {
     private static func notices(_ values: OptionValues) -> [String] {
         let meaning = [
             "enable-pprof": "this runtime has no such profiles; use perf",
-            "experimental-serializable-ordering": "serializable reads may go back in time when a member that is behind answers",
-            "experimental-leasing-prefix": "reads are not served from leased keys; every read asks a member",
+            "experimental-serializable-ordering": "serializable reads may go back in time when a lagging member serves them",
+            "experimental-leasing-prefix": "reads are not served from leased keys; every read goes to a member",
             "experimental-enable-grpc-logging": "calls are not logged one by one",
             "permit-without-stream":
                 "members are probed while calls are in flight; an idle connection that broke is found by the next call",

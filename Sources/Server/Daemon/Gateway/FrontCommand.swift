@@ -1,4 +1,4 @@
-// Reads `gateway start` and `grpc-proxy start`: command lines that begin with the name of a program that runs in front of members.
+// Parses the command lines of the two proxies: `gateway start` and `grpc-proxy start`.
 
 import CLI
 import Glibc

@@ -1,5 +1,5 @@
-// `covey server gateway start`, the counterpart of `etcd gateway start`: one address in front of several members, for clients that
-// know only one. It copies bytes without looking at them, so TLS and everything else stay between the client and the member.
+// `covey server gateway start`, the counterpart of `etcd gateway start`: a TCP proxy in front of several members, for clients that know
+// only one address. It copies bytes without inspecting them, so TLS stays end-to-end between the client and the member.
 
 import CLI
 import Glibc
@@ -52,7 +52,7 @@ enum GatewayCommand {
             let listener = try Listener(address, loop: loop, report: { logger.warn("\($0)") }) { proxy.accepted($0) }
             if !values.text("discovery-srv").isEmpty, !values.text("trusted-ca-file").isEmpty {
                 logger.warn(
-                    "endpoints that DNS names are not verified here: bytes pass through, and clients verify who answers",
+                    "the TCP proxy does not verify endpoints discovered through DNS; clients must verify the members' certificates",
                     ["trusted-ca-file": .text(values.text("trusted-ca-file"))])
             }
             logger.info("notifying init daemon")

@@ -1,12 +1,11 @@
-// Keeps a gateway or proxy from forwarding to itself. Otherwise each connection would open the next one until no descriptor is
-// left.
+// Prevents a proxy from forwarding to itself, which would open connections until file descriptors run out.
 
 import CLI
 import Linux
 
 enum OwnAddress {
-    /// Refuses to start when one of the endpoints (`host:port`, with or without a scheme) is the address on which the program
-    /// itself listens. Names that cannot be resolved now are ignored.
+    /// Returns an error message if one of the endpoints (`host:port`, with or without a scheme) is the proxy's own listen address. Names
+    /// that cannot be resolved now are ignored.
     static func refusal(_ endpoints: [String], listeningAt own: SocketAddress) -> String? {
         for endpoint in endpoints {
             let bare = ["http://", "https://"].first { endpoint.hasPrefix($0) }.map { String(endpoint.dropFirst($0.count)) } ?? endpoint
@@ -14,7 +13,7 @@ enum OwnAddress {
                 let addresses = try? SocketAddress.resolve(host: host, port: port),
                 let same = addresses.first(where: { leads($0.host, to: own.host) })
             else { continue }
-            return "endpoint \(bare) (\(same.host)) is the address that this program listens at, \(own): each connection would open "
+            return "endpoint \(bare) (\(same.host)) is the proxy's own listen address, \(own): each connection would open "
                 + "the next one. Give the addresses of members with --endpoints"
         }
         return nil

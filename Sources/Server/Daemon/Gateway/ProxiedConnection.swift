@@ -82,7 +82,7 @@ final class ProxiedConnection {
 
     /// False when the connection is broken.
     private func pass(from source: Side, to target: Side) -> Bool {
-        // Moves only a few pieces at a time, so that one busy connection does not hold up the others.
+        // Moves only a few chunks at a time, so that one busy connection does not hold up the others.
         for _ in 0..<4 {
             guard flush(target) else { return false }
             guard target.waiting.isEmpty, !source.hasEnded else { break }

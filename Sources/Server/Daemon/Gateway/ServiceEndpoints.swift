@@ -1,4 +1,4 @@
-// Finds endpoints through a domain's SRV records, for the gateway and the proxy.
+// Discovers a proxy's endpoints through a domain's SRV records.
 
 import CLI
 import Linux

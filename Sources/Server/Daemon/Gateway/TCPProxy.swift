@@ -1,5 +1,5 @@
-// Chooses the member for the next connection. The members with the best priority that are up take turns, according to their
-// weights. A member that refuses is skipped until the delay is over, unless all others refuse, too.
+// Forwards each connection to a member, by weighted round-robin among the reachable members with the best priority. A member that refuses a
+// connection is skipped for the retry delay, unless all others refuse, too.
 
 import CLI
 import Glibc
@@ -61,7 +61,7 @@ final class TCPProxy {
                         join(client, member)
                     }
                 } catch {
-                    // When this program has run out of descriptors, the member is not to blame.
+                    // Running out of file descriptors locally does not mean that the member is down.
                     guard [EMFILE, ENFILE].contains(error.code) else { return failed(index, client, tried, "\(error)") }
                     report("cannot serve a connection", name, "\(error)")
                     Glibc.close(client)
@@ -87,7 +87,7 @@ final class TCPProxy {
     }
 }
 
-/// Takes turns by priority and weight (smooth weighted round robin). Members that are down come last.
+/// Smooth weighted round-robin within the best priority. Members that are down come last.
 struct ProxyOrder {
     let targets: [TCPProxy.Target]
     private var down: Set<Int> = []

@@ -1,5 +1,5 @@
-// The JSON gateway. It converts a request's JSON to the message of a gRPC method, lets the same service answer, and converts the
-// answer to JSON. The descriptors of the messages drive it; no code here knows a particular method.
+// The JSON gateway. It converts a JSON request to the protobuf message of a gRPC method, calls the same handler as gRPC does, and converts
+// the response to JSON. Message descriptors drive the conversion; no code here knows a particular method.
 
 import GRPC
 import HTTP1
@@ -25,13 +25,13 @@ package final class Gateway {
         methods = Dictionary(uniqueKeysWithValues: RPC.all.map { ($0.path, $0) })
     }
 
-    /// Computed each time, because the level may change while the member runs.
+    /// Computed each time, because the compatibility version may change while the member runs.
     var form: GatewayForm { GatewayForm(api.member.level) }
 
     static func isGatewayPath(_ path: String) -> Bool { path.hasPrefix("/v3/") || path.hasPrefix("/v3beta/") }
 
     /// With authentication on, refuses to read a long body, or one of unknown length, from a caller without credentials. The
-    /// decision needs only the head. (Short bodies get the same answer from the service.)
+    /// decision needs only the head. (Short bodies get the same response from the service.)
     func refusalUnread(_ request: HTTPRequest) -> GRPCStatus? {
         let length = request.header("content-length").flatMap { Int($0) }
         guard length ?? (request.method == "POST" ? .max : 0) > GatewayReader.shortMax, Gateway.isGatewayPath(request.path),
@@ -93,8 +93,8 @@ package final class Gateway {
         }
     }
 
-    /// Calls a method that has a single answer. `answer` receives the status, headers and body once, or never if the client has
-    /// gone. A large answer goes to `large` instead.
+    /// Calls a unary method. `answer` receives the status, headers and body once, or never if the client has disconnected. A large response
+    /// goes to `large` instead.
     func unary(
         _ body: Bytes, _ method: MethodDescriptor, _ caller: Caller, _ call: Call, _ deadline: UInt64,
         large: @escaping GatewayList.Send,
@@ -159,7 +159,7 @@ package final class Gateway {
         serve(caller, message.rawSpan, api.traced(method.path, caller, message.rawSpan, .pieces(taker)))
     }
 
-    /// Sends a text as the pieces of an HTTP answer.
+    /// Returns a function that sends text as the chunks of an HTTP response.
     private func pieces(_ call: Call, _ common: [(name: String, value: String)]) -> GatewayList.Send {
         var hasHead = false
         return { [unowned server] text, isLast in

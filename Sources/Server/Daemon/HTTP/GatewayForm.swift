@@ -1,5 +1,4 @@
-// The format of the gateway's errors, and how strictly it reads JSON. Both depend on the member's level, because etcd's gateway
-// changed with 3.6.
+// The gateway's error format and JSON strictness. Both depend on the compatibility version, because etcd's gateway changed in 3.6.
 
 import Compatibility
 import GRPC
@@ -17,7 +16,7 @@ enum GatewayForm: Sendable {
 
     var rules: JSONRules { self == .first ? .first : .later }
 
-    /// The answer for a failed call.
+    /// The response for a failed call.
     func error(_ status: GRPCStatus) -> (headers: [(name: String, value: String)], body: Bytes) {
         var headers = [(name: "Content-Type", value: "application/json")]
         if self == .later, status.code == .unauthenticated { headers.append(("Www-Authenticate", status.message)) }
@@ -62,7 +61,7 @@ enum GatewayForm: Sendable {
         writer.string(status.message)
     }
 
-    /// The answer when no method has this path.
+    /// The response when no method has this path.
     var nowhere: PlainResponse { self == .first ? .text(404, "Not Found\n") : refusal(404, GRPCStatus(.notFound, "Not Found")) }
 
     var methodNotAllowed: PlainResponse {

@@ -1,4 +1,4 @@
-// Sends a large answer through the JSON gateway piece by piece: read, converted and sent. Neither HTTP nor a WebSocket needs the length
+// Sends a large response through the JSON gateway chunk by chunk: read, converted and sent. Neither HTTP nor a WebSocket needs the length
 // in advance.
 
 import GRPC
@@ -14,7 +14,7 @@ final class GatewayList: LongRead, CallObserver {
     /// Sends a part of the text. False when the client has gone.
     typealias Send = (_ text: Bytes, _ isLast: Bool) -> Bool
 
-    /// Pieces are smaller than for gRPC, because JSON costs several times as much as copying.
+    /// Chunks are smaller than for gRPC, because JSON costs several times as much as copying.
     static let pieceBytes = 32 << 10
     private static let queuedMax = 512 << 10
     private static let lookInterval: UInt64 = 5_000_000
@@ -25,7 +25,7 @@ final class GatewayList: LongRead, CallObserver {
     private let deadline: UInt64
     private let send: Send
     private var json: PiecewiseJSON
-    /// Nil at the end.
+    /// Nil once the response is complete.
     private var pieces: AnswerPieces?
     private var isMeasured: Bool
     /// What was read last, and how much of it is converted.
@@ -85,7 +85,7 @@ final class GatewayList: LongRead, CallObserver {
         return self.pieces != nil
     }
 
-    /// The status has already been sent, so only an aborted answer can show that something is missing.
+    /// The status has already been sent, so only an aborted response can show that something is missing.
     private func fail(_ code: GRPCCode) -> Bool {
         end(code)
         api.server.abort(call)

@@ -1,5 +1,5 @@
-// Converts JSON on the right thread. A short text is converted at once. A long one takes milliseconds that the member's thread
-// cannot spare, so it goes to a low-priority thread of its own.
+// Converts between JSON and protobuf. Short messages are converted inline. A long one would block the main thread for milliseconds, so it
+// is converted on a low-priority thread.
 
 import GRPC
 import JSON
@@ -46,7 +46,7 @@ final class GatewayReader {
         return true
     }
 
-    /// Converts an answer to JSON. Answers are never refused, however much is waiting, because their work has already been done.
+    /// Converts a response to JSON. Responses are never refused, however much is waiting, because their work has already been done.
     func write(_ message: Bytes, as descriptor: MessageDescriptor, _ done: @escaping (Bytes) -> Void) {
         guard message.count > GatewayReader.shortMax else { return done(Gateway.json(message, descriptor)) }
         thread.run(loop, { Gateway.json(message, descriptor) }, done)

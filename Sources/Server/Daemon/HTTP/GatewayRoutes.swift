@@ -1,5 +1,5 @@
-// The paths of the JSON gateway: the gRPC method behind each, and whether its answer is one object or a stream of objects.
-// (`/v3beta/` is an older spelling of `/v3/` and is rewritten before the look-up.)
+// The paths of the JSON gateway: the gRPC method behind each, and whether its response is one object or a stream of objects.
+// `/v3beta/` is an older alias of `/v3/`.
 
 package struct GatewayRoute: Equatable, Sendable {
     package enum Kind: Equatable, Sendable { case unary, stream }

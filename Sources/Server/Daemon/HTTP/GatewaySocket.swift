@@ -1,6 +1,6 @@
-// A WebSocket at the gateway. `GET /v3/...` with an upgrade acts like a POST to that path whose body and answer last as long as the
-// connection. Each message from the client holds one or several request objects; each line of the answer is a text message. This
-// serves programs that cannot read an answer while still writing the request, above all browsers.
+// A WebSocket at the gateway. `GET /v3/...` with an upgrade acts like a POST to that path whose body and response last as long as the
+// connection. Each message from the client holds one or several request objects; each line of the response is a text message. This
+// serves clients that cannot read a response while still writing the request, mainly browsers.
 //
 //     handshake -> open --messages--> service, answers --> close 1000
 //                    |--- what breaks the protocol ------> close 1002, 1007, 1009
@@ -109,7 +109,7 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
         api.server.upgrade(call, headers: upgrade(request), socket)
     }
 
-    /// The same for an unknown path. As in etcd, the answer comes through the socket.
+    /// The same for an unknown path. As in etcd, the response comes through the socket.
     static func openNowhere(_ api: ClientAPI, _ request: HTTPRequest, _ call: Call) {
         let nobody = Deaf()
         api.server.upgrade(call, headers: upgrade(request), nobody)
@@ -126,7 +126,7 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
         func failed() {}
     }
 
-    // MARK: What comes
+    // MARK: Receiving
 
     func received(_ bytes: RawSpan) {
         var at = 0
@@ -142,7 +142,9 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
                 case .close(let code): leave(code ?? 1000, "")
                 }
             }
-            if !isOver && !api.server.hold(call, parser.heldBytes, isNew: isNew) { leave(1013, "no room for more unfinished messages") }
+            if !isOver && !api.server.hold(call, parser.heldBytes, isNew: isNew) {
+                leave(1013, "too many incomplete messages are buffered")
+            }
         } catch { leave(error.closeCode, error.description) }
     }
 
@@ -192,7 +194,7 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
         if !method.clientStreams { stream?.halfClosed() }
     }
 
-    // MARK: What goes
+    // MARK: Sending
 
     private func send(_ opcode: WebSocket.Opcode, _ payload: Bytes) {
         var bytes: Bytes = []
@@ -225,10 +227,10 @@ final class GatewaySocket: HTTPBodyReceiver, GatewaySink {
         api.server.endUpgraded(call)
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     /// Called when the server is about to stop.
-    func ended() { leave(1001, "the server stops") }
+    func ended() { leave(1001, "the server is shutting down") }
 
     /// Called when the connection is gone.
     func failed() {

@@ -1,5 +1,5 @@
-// A stream method at the gateway. Each JSON object from the client is a message, and each answer is a line. A sink carries the
-// lines: an HTTP answer in pieces, or a WebSocket.
+// A stream method at the gateway. Each JSON object from the client is a message, and each response is a line. A sink carries the
+// lines: an HTTP response in chunks, or a WebSocket.
 
 import GRPC
 import HTTP1
@@ -20,7 +20,7 @@ extension GatewaySink {
     func line(_ line: Bytes) -> Int? { part(line, isLast: true) }
 }
 
-/// Sends lines as the pieces of one HTTP answer.
+/// Sends lines as the chunks of one HTTP response.
 final class GatewayPieces: GatewaySink {
     private unowned let server: GRPCServer
     private let call: Call
@@ -177,13 +177,13 @@ final class GatewayStream: StreamOutlet, CallObserver {
         count?.ended(status.code)
         sendHead(status.isOK ? 200 : status.code.httpStatus())
         defer { stream = nil }
-        // In the middle of a line, only an aborted answer can show that something is missing.
+        // In the middle of a line, only an aborted response can show that something is missing.
         if partial != nil { return api.server.abort(call) }
         if !status.isOK { _ = sink.line(form.errorLine(status)) }
         sink.end()
     }
 
-    /// The connection sends the queued bytes at its own pace, so this looks again: at once while they move, otherwise soon.
+    /// The connection has no writable callback, so this polls the queue: immediately while it drains, otherwise every 10 ms.
     func notifyWritable() {
         api.member.loop.schedule(after: queuedBytes == lastQueued ? 10_000_000 : 0) { [weak self] in
             guard let self, !isOver else { return }
@@ -197,7 +197,7 @@ final class GatewayStream: StreamOutlet, CallObserver {
     var queuedBytes: Int { api.server.queuedBytes(call) }
     func cancelled(_ call: Call) { abandon() }
 
-    /// Nobody reads the answers any more.
+    /// Cancels the stream because the client is gone.
     func abandon() {
         guard !isOver else { return }
         isOver = true

@@ -26,11 +26,11 @@ package final class HTTPService {
     private unowned let server: GRPCServer
     package let gateway: Gateway
     private let settings: Settings
-    /// Pages for operators. Their answers allow no other origin, so scripts of web pages cannot read them.
+    /// The operator endpoints. Their responses have no CORS headers, so scripts on web pages cannot read them.
     package var operators: OperatorPages?
     /// Makes the text of /metrics. `showsKeys`: including the families that name key prefixes.
     package var metrics: (_ showsKeys: Bool, _ done: @escaping (String) -> Void) -> Void = { $1("") }
-    /// Called with the result of each check: the page, the check, and whether it passed.
+    /// Called with the result of each check: the endpoint, the check, and whether it passed.
     package var checked: (_ type: String, _ check: String, _ ok: Bool) -> Void = { _, _, _ in }
     package private(set) var healthSuccesses: UInt64 = 0
     package private(set) var healthFailures: UInt64 = 0
@@ -77,7 +77,7 @@ package final class HTTPService {
         }
     }
 
-    /// Answers with nil when there is no such page.
+    /// Completes with nil if there is no such endpoint.
     private func observability(_ request: HTTPRequest, _ path: String, _ peer: PeerIdentity, _ done: @escaping (PlainResponse?) -> Void) {
         func get(_ body: () -> PlainResponse) -> PlainResponse { request.method == "GET" ? body() : .methodNotAllowed() }
         switch path {
@@ -103,8 +103,8 @@ package final class HTTPService {
         }
     }
 
-    /// Whether authentication is off, or the caller's token or certificate is that of a user who may read all keys. Certificates of
-    /// hosts do not count, because an agent shows what it learns to everybody on its host.
+    /// Whether authentication is off, or the caller's token or certificate belongs to a user who may read all keys. Host certificates do
+    /// not count, because an agent exposes what it reads to every user on its host.
     private func maySeeKeys(_ request: HTTPRequest, _ peer: PeerIdentity) -> Bool {
         var caller = Caller(request)
         caller.isGateway = false

@@ -1,6 +1,6 @@
-// Pages of the client port that only the cluster's operator may read; `covey certs clients`, `covey top` and `covey finalize` use them. An
-// operator has a verified certificate for the user root, the same name that makes a client root when users are switched on.
-// Certificates of the cluster's hosts do not count, whatever name they carry.
+// Endpoints on the client port that only operators may call; `covey certs clients`, `covey top` and `covey finalize` use them. An operator
+// has a verified certificate with the common name `root`, the same name that authenticates a client as root. Host certificates do not
+// count, whatever name they carry.
 
 import HTTP1
 import JSON
@@ -8,9 +8,9 @@ import Linux
 import Primitives
 import Transport
 
-/// The member's data directory, as far as its format matters here.
+/// The format version of the member's data directory.
 package struct StorageFormat: Sendable, Equatable {
-    /// The format in which the data is written, and the newest one that this program can write.
+    /// The current format, and the newest one that this release can write.
     package var current: Int
     package var newest: Int
 
@@ -27,7 +27,7 @@ package final class OperatorPages: CertificateObserver {
         .failure(StorageFormatRefusal(description: "the member has no data yet"))
     }
 
-    /// What clients did since the last look. Set as soon as clients are served.
+    /// Per-client load since the previous call. Set as soon as clients are served.
     package var load: () -> (nanoseconds: UInt64, clients: [ClientLoad]) = { (0, []) }
 
     package struct StorageFormatRefusal: Error, Equatable, CustomStringConvertible {
@@ -40,7 +40,7 @@ package final class OperatorPages: CertificateObserver {
         clients = ClientCertificates(since: now())
     }
 
-    // MARK: Who comes
+    // MARK: Client certificates
 
     package func began(_ certificate: ShownCertificate, from address: String) -> Int? {
         clients.began(certificate, from: PeerIdentity.host(of: address), at: now())
@@ -50,18 +50,18 @@ package final class OperatorPages: CertificateObserver {
 
     package var counts: [String: (recent: Int, open: Int)] { clients.counts(at: now()) }
 
-    // MARK: Answering
+    // MARK: Requests
 
     package func answer(_ request: HTTPRequest, _ peer: PeerIdentity) -> PlainResponse {
         guard peer.isTLS, peer.commonName == "root", !peer.isHost else {
-            return .text(403, "this page is for the user root, by a client certificate of that name\n")
+            return .text(403, "this endpoint requires a client certificate with the common name root\n")
         }
         switch (request.method, request.path) {
         case ("GET", "/covey/clients"): return .json(clients.json(at: now(), for: peer.host).text() + "\n")
         case ("GET", "/covey/load"): return .json(Self.json(load()).text() + "\n")
         case ("GET", "/covey/storage-format"): return told(format(nil))
         case ("POST", "/covey/storage-format"):
-            // A body that is not JSON contains no number either, and the answer says so.
+            // Invalid JSON gets the same error as a missing number.
             guard let wanted = (try? JSONValue(parsing: request.body))?["format"]?.int64, let number = Int(exactly: wanted) else {
                 return .text(400, "want {\"format\": NUMBER}\n")
             }

@@ -1,5 +1,4 @@
-// Answers plain HTTP requests of other members at the peer port: the member list, versions, hashes, and questions that only a
-// leader can answer.
+// Serves the peer port's HTTP endpoints: the member list, versions, hashes, and the requests that other members forward to the leader.
 
 import Compatibility
 import GRPC
@@ -30,7 +29,7 @@ extension ClientAPI {
         case .hashKV(let body): hashKV(body, answer)
         case .leaseKeepAlive(let body): keepAlive(body, answer)
         case .leaseTimeToLive(let body): timeToLive(body, answer)
-        // The member itself answers these pages.
+        // `ReplicaServer` serves these endpoints itself.
         case .promise, .revisions, .store: answer(.error(404, "404 page not found"))
         }
     }

@@ -1,4 +1,4 @@
-// An answer of the plain HTTP endpoints, before it is written to a connection.
+// A response of the plain HTTP endpoints, before it is written to a connection.
 
 package struct PlainResponse: Equatable, Sendable {
     package var status: Int
@@ -42,7 +42,7 @@ package struct PlainResponse: Equatable, Sendable {
         return response
     }
 
-    /// The answer to a cleartext request whose Host header is not allowed. This prevents DNS rebinding.
+    /// The response to a cleartext request whose Host header is not allowed. This prevents DNS rebinding.
     package static func misdirected(host: String) -> PlainResponse {
         text(
             421,

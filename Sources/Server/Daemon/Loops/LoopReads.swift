@@ -1,8 +1,8 @@
-// Answers small ranges on a further loop, through the member's `ReadWindow`. It only ever says yes: whatever is large, unusual, wrong
-// or forbidden goes to the member, which has all the rules and their errors.
+// Serves small ranges on an I/O thread, from the view that the main thread publishes (`ReadWindow`). It only handles successes: large,
+// unusual, invalid or unauthorized requests go to the main thread, which has all the rules and their errors.
 //
-// In a cluster, linearizable reads wait here. At the end of a turn one question goes to the member for all that have arrived; when that
-// is answered, the member has applied everything that was acknowledged before them.
+// In a cluster, linearizable reads wait here. At the end of a loop iteration, one request to the main thread covers all reads that have
+// arrived. When it completes, the member has applied everything that was acknowledged before them.
 
 import GRPC
 import Linux
@@ -31,14 +31,14 @@ final class LoopReads: LoopService {
     private let versions = ClientVersions()
     private let durations: Histogram?
     private var times: SampledTimes
-    /// Opened while the state of this number was shown, and kept until the end of the turn.
+    /// A store view opened while the state with this number was published. Kept until the end of the loop iteration.
     private var view: (number: UInt64, view: any StoreView)?
     private var pairs = FoundPairs()
-    /// Those of this turn, with their messages, and how many wait in all.
+    /// The linearizable reads that arrived in this loop iteration, and their messages. `waitingCount` includes earlier iterations.
     private var waiting: (reads: [Waiting], bytes: Bytes) = ([], [])
     private var waitingCount = 0
 
-    /// Called on the member's thread.
+    /// Called on the main thread.
     init(_ api: ClientAPI, _ loop: FurtherLoop) {
         self.loop = loop
         server = loop.server
@@ -71,7 +71,7 @@ final class LoopReads: LoopService {
         let (reads, bytes) = waiting
         waiting = ([], [])
         member.ask { (api, answer: @escaping (GRPCStatus?) -> Void) in
-            // After the turn the window is open again.
+            // The view is published again at the end of the iteration.
             api.member.linearizable { [loop = api.member.loop] failure in loop.afterTurn { answer(failure) } }
         } then: { [unowned self] failure in
             waitingCount -= reads.count
@@ -83,13 +83,13 @@ final class LoopReads: LoopService {
 
     private func confirmed(_ context: CallContext, _ message: RawSpan) {
         if answer(context, message, isConfirmed: true) == .answered { return }
-        // The member need not ask the leader again. Of a field that comes twice, the last one counts.
+        // Mark the read as serializable, so that the main thread skips a second ReadIndex. For a repeated field, the last value wins.
         let settled = Bytes(message) + RangeRequest(serializable: true).encoded()
         loop.forward(context, settled.rawSpan)
     }
 
     private func answer(_ context: CallContext, _ message: RawSpan, isConfirmed: Bool) -> Outcome {
-        // The member finds the same errors, and tells them.
+        // The main thread finds the same errors and reports them.
         guard let request = try? RangeRequestView(decoding: message), (try? RequestChecks.range(request)) != nil else {
             return .isForMember
         }

@@ -1,9 +1,9 @@
-// Lets a further loop ask the member something without waiting. What is to be done with the answer never leaves the loop's thread.
+// Lets an I/O thread run a request on the main thread asynchronously. The completion handler never leaves the I/O thread.
 
 import Linux
 import Primitives
 
-// The tether is used only on the member's thread, and everything that changes only on the loop's.
+// Safe: the weak reference is only used on the main thread, and the mutable state only on the I/O thread.
 final class MemberLine: @unchecked Sendable {
     private let api: Tether<ClientAPI>
     private let member: Mailbox
@@ -17,13 +17,13 @@ final class MemberLine: @unchecked Sendable {
         home = loop.mailbox
     }
 
-    /// `question` runs on the member's thread, and answers once.
+    /// Runs `question` on the main thread. It must call its completion exactly once.
     func ask<Answer: Sendable>(
         _ question: @escaping @Sendable (ClientAPI, _ answer: @escaping (Answer) -> Void) -> Void, then done: @escaping (Answer) -> Void
     ) {
         asked += 1
         open[asked] = { answer in
-            guard let answer = answer as? Answer else { unreachable("an answer is of the type that was asked for") }
+            guard let answer = answer as? Answer else { unreachable("a response has the requested type") }
             done(answer)
         }
         member.post { [self, asked] in

@@ -1,17 +1,17 @@
-// What a further loop knows about who may read what. Only the member judges tokens and users; the loop remembers its word until users
-// or roles change, and for the rest of that second at most. Signed tokens expire on a full second, and asking again keeps simple
-// ones alive.
+// An I/O thread's cache of read permissions. Only the main thread validates tokens and users. A result is cached until users or roles
+// change, and at most until the end of the current second: signed tokens expire on a whole second, and revalidation keeps simple tokens
+// alive.
 
 import Linux
 import Primitives
 import StateMachine
 
 final class ReadPermits {
-    /// Strangers can make up credentials. Who finds no room is answered by the member.
+    /// Bounded, because unauthenticated clients can invent credentials. Callers that do not fit are served by the main thread.
     private static let countMax = 1_024
     private static let tokenBytesMax = 2 << 10
 
-    /// All that `ClientAPI.identify` looks at in a call over gRPC.
+    /// The parts of a gRPC call that determine the caller's identity.
     private struct Credentials: Hashable, Sendable {
         var token: Bytes?
         var commonName: String?
@@ -30,7 +30,7 @@ final class ReadPermits {
 
     init(_ member: MemberLine) { self.member = member }
 
-    /// Nil when that is not known, or the caller is no user. `permissions`: see `ShownState.Facts`.
+    /// The keys that `caller` may read; nil if they are not cached or the caller is not a user. `permissions`: see `ShownState.Facts`.
     func keys(of caller: Caller, _ permissions: UInt64) -> KeyIntervalSet? {
         let now = Validity(permissions: permissions, second: Int64(Linux.Clock.wall() / 1_000_000_000))
         if now != validity { (validity, asked, readable) = (now, [], [:]) }
@@ -47,7 +47,7 @@ final class ReadPermits {
             var caller = Caller()
             (caller.token, caller.commonName, caller.isGateway) = (credentials.token, credentials.commonName, credentials.isGateway)
             api.member.setClock()
-            // The call itself goes to the member as well, and is told the reason.
+            // The call itself also goes to the main thread, which returns the error.
             let keys = (try? api.identify(caller)).flatMap { api.state.auth.readableKeys($0) }
             answer((Validity(permissions: api.member.windows.permissions, second: api.state.clock.unixTime), keys))
         } then: { [unowned self] answer in

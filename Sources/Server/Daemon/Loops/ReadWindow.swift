@@ -1,13 +1,13 @@
-// Where a member shows its state to further loops, so that they can answer small reads.
+// The view of the applied state that the main thread publishes to I/O threads, so that they can serve small reads.
 //
-//     member    ... apply, apply | show ............ requests, fdatasync, sleep ............ hide | apply ...
-//     loop          (passes reads on)   look  look        look   look  look                         (passes reads on)
+//     main thread   ... apply, apply | publish ....... requests, fdatasync, sleep ....... retract | apply ...
+//     I/O thread    (forwards reads)     read  read        read   read  read                       (forwards reads)
 //
-// Invariant: what a window shows is the member's applied state, and not an older one. The member hides it before the first change, so
-// before anybody can be told of that change. A read through the window is therefore as good as one on the member's thread.
+// Invariant: a published view is the member's current applied state, never an older one. The main thread retracts it before the first
+// change, and thus before any client can learn of that change. A read from the view is therefore equivalent to one on the main thread.
 //
-// Each loop has its own window, so loops never wait for each other. A look takes the lock for a search of the index, not for a read of
-// the store, and that is all the member may wait for. No part of what is shown may be kept after a look.
+// Each I/O thread has its own view, so they never contend. A read holds the lock for the index search but not for reading the store, which
+// bounds how long the main thread can be blocked. No part of the view may be retained after the lock is released.
 
 import LMDB
 import Linux
@@ -24,7 +24,7 @@ final class ShownState: Sendable {
         var permissions: UInt64?
     }
 
-    /// Tells this state from all others that were shown.
+    /// Unique among all published states.
     let number: UInt64
     let facts: Facts
     let keys: ShownKeys
@@ -37,11 +37,11 @@ final class ShownState: Sendable {
 
 final class ReadWindow: Sendable {
     let shown = Mutex<ShownState?>(nil)
-    /// The reads that the loop has answered, by the versions of their clients.
+    /// The number of reads that the I/O thread has served, by client version.
     let answered = Mutex<[ClientVersions.Count]>([])
 }
 
-/// The member's side.
+/// The main thread's handles to all views.
 struct ReadWindows {
     private var windows: [ReadWindow] = []
     private var last: (number: UInt64, facts: ShownState.Facts?) = (0, nil)
@@ -56,7 +56,7 @@ struct ReadWindows {
         return windows[windows.count - 1]
     }
 
-    /// Called when the member is about to leave its state alone for a while.
+    /// Publishes the state. Called when the main thread will not modify it for a while.
     @inline(__always)
     mutating func show(_ member: ReplicaServer) { if !windows.isEmpty { open(member) } }
 

@@ -52,7 +52,7 @@ final class ApplyTimes {
         return times
     }
 
-    /// The oldest requests of etcd still carry a member's name and the cluster's version.
+    /// etcd still uses legacy v2 requests to publish a member's name and the cluster version.
     private static func legacyMethod(_ data: Bytes) -> String {
         var method = (try? Request(decoding: data.rawSpan))?.method ?? ""
         if method.isEmpty, let entry = try? InternalRaftRequest(decoding: data.rawSpan), case .v2(let wrapped)? = entry.kind {

@@ -1,5 +1,5 @@
-// Opens or creates a member. An empty directory becomes a member of a new or an existing cluster; a full one is opened. If the log
-// goes further than the store, the member applies the rest itself, once it knows what is committed.
+// Opens or creates a member. An empty directory becomes a member of a new or an existing cluster. If the WAL is ahead of the store, the
+// member applies the missing entries once it knows that they are committed.
 
 import CLI
 import Compatibility
@@ -74,12 +74,12 @@ struct OpenedMember {
     var snapshotIndexes: [LogIndex]
     var makeState: (LMDBStore) throws(RestoreError) -> StateMachine
     var openStore: (_ generation: Int) throws(StoreError) -> LMDBStore
-    /// The breather of every state that `makeState` makes.
+    /// The yield point shared by every state machine that `makeState` creates.
     var breather: Breather
     var notes: [String]
 }
 
-/// The parts from which a state machine is made. It may have to be made several times.
+/// The inputs for creating a state machine, which is recreated whenever a snapshot replaces the store.
 package struct StateParts {
     package var settings: (inout StateMachine.Settings) -> Void
     package var hasher: any PasswordHasher
@@ -99,7 +99,7 @@ package struct BootDirectory {
     let directory: DataDirectory
     let lock: DirectoryLock
     let logOptions: LogOptions
-    /// True when no member lives in the directory yet.
+    /// True if the directory contains no WAL yet.
     package let isNew: Bool
 
     package init(_ root: String, wal: String?, logOptions: LogOptions = LogOptions()) throws(BootError) {
@@ -120,8 +120,8 @@ package struct BootDirectory {
         return StorageFormat(current: try directory.format(), newest: directory.newest)
     }
 
-    /// Creates a member of a new cluster. Its log begins with one membership entry per member. All members of one level, etcd's
-    /// included, write exactly the same bytes.
+    /// Creates a member of a new cluster. Its log begins with one membership entry per member. All members with the same compatibility
+    /// version, including etcd members, write exactly the same bytes.
     package func create(_ cluster: InitialCluster, level: Level = .usual) throws(BootError) {
         let ids = cluster.ids
         guard let own = cluster.members.firstIndex(where: { $0.name == cluster.ownName }) else {
@@ -188,7 +188,7 @@ package enum Boot {
             do throws(DiskError) {
                 let kept = try directory.forgetCopies()
                 if let first = kept.first {
-                    notes.append("\(kept.count) files stay in memory although they are to be read from the disk, \(first) for one")
+                    notes.append("\(kept.count) files could not be evicted from the page cache, for example \(first)")
                 }
             } catch { throw .disk(error) }
         }
@@ -246,7 +246,7 @@ package enum Boot {
         }
         let silentAfter = Remembrance.silence(directory)
         if forceNewCluster {
-            // Whoever sets this flag knows that the promises to other members end here.
+            // --force-new-cluster deliberately discards the ack watermark and any fence.
             try makeAlone(&restart, recovered.identity.member, state, log)
         } else {
             restart.promise = Remembrance.read(promiseFile, recovered.identity)
@@ -258,10 +258,10 @@ package enum Boot {
             openStore: openStore, breather: breather, notes: notes)
     }
 
-    /// After `covey finalize` has raised the format of an older directory, its store is copied once, with checksums. Until there is
-    /// room for that, it stays as it is.
+    /// After `covey finalize` has raised the format of an older directory, its store is copied once to add checksums. The store stays
+    /// unchanged until there is enough free space for the copy.
     private static func addSums(_ directory: DataDirectory, _ notes: inout [String]) {
-        // Whatever else is wrong with the store is told when it is opened for good. It must be closed before it is copied.
+        // Other problems with the store are reported when it is opened. It must be closed while it is copied.
         guard directory.storeHasSums, LMDBStore.exists(directory.store), LMDBStore.lacksSums(directory.store) else { return }
         do {
             let new = directory.store + ".new"
@@ -269,8 +269,8 @@ package enum Boot {
             try StoreCopy.write(directory.store, to: new, sums: true)
             try StoreSwap.swap(new: new, current: directory.store)
             try StoreSwap.removeOld(directory.store)
-            notes.append("the records of the store have checksums now")
-        } catch { notes.append("the records of the store get no checksums yet: \(error)") }
+            notes.append("added checksums to the store's records")
+        } catch { notes.append("failed to add checksums to the store's records; retrying at the next start: \(error)") }
     }
 
     /// Opens the store, or the one that was received to replace it if a crash came in between.
@@ -318,7 +318,7 @@ package enum Boot {
                 try ImageLoad.load(image, into: new, sums: directory.storeHasSums)
             } catch { throw .image(error) }
         } else {
-            notes.append("the store that was received with a snapshot takes the place of the one before")
+            notes.append("replacing the store with the one received in a snapshot")
         }
         do throws(DiskError) {
             try StoreSwap.swap(new: new, current: directory.store)
@@ -376,6 +376,6 @@ package enum Boot {
 /// Passes completions on to the member. It is made before the member, which is safe because nothing completes before the member
 /// proposes.
 final class CompletionRelay: @unchecked Sendable {
-    // Set once on the member's thread before the loop runs, and only read there afterwards.
+    // Set once on the main thread before the loop runs, and only read there afterwards.
     weak var member: ReplicaServer?
 }

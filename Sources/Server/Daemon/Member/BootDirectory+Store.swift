@@ -1,4 +1,4 @@
-// The care for a store that no member has opened yet: a look through it, and what takes the place of damaged parts.
+// Examines and repairs a store before the member is opened.
 
 import Crypto
 import Formats
@@ -19,18 +19,18 @@ extension BootDirectory {
         var members: [MemberRecord]
     }
 
-    /// The process before this one has noted damage, or did not last a minute.
+    /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
     var isInDoubt: Bool {
         Disk.exists(directory.store)
             && (Disk.exists(directory.damageFile) || Disk.exists(directory.trialFile) || Process.variable(DamagedStore.variable) != nil)
     }
 
-    /// What the last process has found; nil when it has found nothing.
+    /// The damage that the previous process recorded, if any.
     var notedDamage: String? {
         (try? Disk.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
     }
 
-    /// From here on, damage may end the process before it can say a word.
+    /// Creates a marker file, because from here on damage may crash the process before it can record the cause.
     func beginTrial() throws(BootError) {
         // The file need not survive a loss of power, so it is not synced.
         try onDisk { () throws(DiskError) in try NoteFile(directory.trialFile).write([[1]]) }
@@ -38,7 +38,7 @@ extension BootDirectory {
 
     func endTrial() throws(BootError) { try onDisk { () throws(DiskError) in try Disk.remove(directory.trialFile) } }
 
-    /// For the agent of the host, and for the next start, which tries to mend it again.
+    /// Records damage for the host's agent and for the next start, which retries the repair.
     func note(damage: String) {
         // If it cannot be written, the journal has it.
         try? Disk.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
@@ -54,7 +54,7 @@ extension BootDirectory {
     func examineStore(alive: () -> Void) throws(BootError) -> StoreFindings {
         // The kernel may still have in memory what never reached the disk.
         try onDisk { () throws(DiskError) in if try directory.forgetCopies().isEmpty { lock.noteForgottenCopies() } }
-        // Whatever was wrong, the next start believes nothing but the data.
+        // Whatever the damage was, the next start rebuilds the index from the data.
         LMDBStore.removeSavedIndex(directory.store)
         return StoreExamination.run(directory.store, alive: alive)
     }
@@ -69,7 +69,7 @@ extension BootDirectory {
 
     private func members(_ identity: LogIdentity, _ snapshot: SnapFile?, _ entries: [LogEntry]) -> [MemberRecord] {
         let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
-        // Nothing in an empty store can be wrong.
+        // Loading an empty store cannot fail.
         guard let state = try? StateMachine(InMemoryStore(), settings: settings, hasher: Bcrypt()) else { return [] }
         if let snapshot { try? state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term) }
         for entry in entries where entry.kind == 1 {
@@ -86,8 +86,8 @@ extension BootDirectory {
         try endDoubt()
     }
 
-    /// Puts another member's store in the place of the damaged one. The log first says that everything up to its entry is there, as
-    /// after any snapshot. If the process ends in between, the damage is found again.
+    /// Replaces the damaged store with another member's. As for any snapshot, the WAL first records that everything up to its index is
+    /// present. If the process crashes in between, the damage is found again.
     func take(_ snapshot: Raft.Snapshot, _ folder: String) throws(BootError) {
         let metadata = snapshot.metadata
         let file = SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: metadata.confState.encoded)

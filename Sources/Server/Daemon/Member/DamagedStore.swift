@@ -1,8 +1,8 @@
-// What happens when a running member meets damage in its own store. The bytes must not reach anybody, and the right ones may be with
-// other members, so the process makes a note and begins anew, in the same place and with the same arguments. At its start
-// `StoreMending` looks through the store and fetches what is damaged.
+// Handles damage that a running member finds in its own store. Damaged bytes must not reach any client or peer, and other members may have
+// intact copies, so the process records the damage and re-executes itself with the same arguments. At startup `StoreMending` examines the
+// store and fetches the damaged records.
 //
-// This is as safe as a loss of power: what was acknowledged is in the log.
+// This is as safe as a power loss: everything that was acknowledged is in the WAL.
 
 import Glibc
 import LMDB
@@ -24,7 +24,7 @@ final class DamagedStore: Sendable {
 
     /// Any thread may call this.
     func found(_ damage: StoreDamage) {
-        // The thread that comes first ends all others.
+        // The first thread re-executes the process; any others block until then.
         let isFirst = hasEnded.withLock { hasEnded in
             defer { hasEnded = true }
             return !hasEnded
@@ -35,20 +35,20 @@ final class DamagedStore: Sendable {
         DamagedStore.beginAnew()
     }
 
-    /// For damage that nobody has read yet, so there is time to hand over first.
+    /// Only records the damage. Used when no read has hit it yet, so there is time to transfer leadership first.
     func note(_ damage: StoreDamage) {
         logger.error(
-            "the store is damaged; starting again to fetch what is right from other members",
+            "the store is damaged; restarting to repair it from other members",
             ["path": .text(damage.path), "what": .text(damage.what)])
-        // When the disk is full, the variable that `beginAnew` sets must do.
+        // If the disk is full, the environment variable that `beginAnew` sets triggers the examination instead.
         try? Disk.replace(noteFile, with: Bytes((damage.what + "\n").utf8))
     }
 
     static let variable = "COVEY_STORE_IN_DOUBT"
 
-    /// The program takes its own place: the same process for systemd, a container or a shell. Never returns.
+    /// Re-executes the binary, keeping the PID that systemd, a container or a shell supervises.
     static func beginAnew() -> Never {
-        // From here to the end of the start nobody answers the watchdog.
+        // Nothing pings the watchdog until startup has finished.
         try? ServiceManager().watchdog()
         unsafe setenv(variable, "true", 1)
         unsafe execv("/proc/self/exe", CommandLine.unsafeArgv)

@@ -1,12 +1,12 @@
 // Checks that a data directory belongs to the member that is about to run on it.
 //
-// If the data directories of two hosts were exchanged (a disk in the wrong machine, a backup restored in the wrong place), each
-// host would run the other's member. Others would call it at the old address while it answers at the new one, and the cluster would
-// count voters that are not there. Such a member must not start.
+// If the data directories of two hosts were swapped (a disk in the wrong machine, a backup restored in the wrong place), each host would
+// run the other's member. Peers would contact it at the old address while it listens on the new one, and the cluster would count voters
+// that are unreachable. Such a member must not start.
 //
-// A configuration made from a ledger names its member outright: --expected-member-id, --expected-cluster-id. Without these flags a
-// member may return with another name and address, as in etcd. It is refused only when its own list of members shows this name and
-// address at another member.
+// A configuration rendered from a ledger names its member explicitly: --expected-member-id, --expected-cluster-id. Without these flags a
+// member may restart with another name and address, as in etcd. It is refused only if its own member list assigns this name and address to
+// another member.
 
 import Formats
 import Primitives

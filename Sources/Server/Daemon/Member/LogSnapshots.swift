@@ -13,7 +13,7 @@ final class LogSnapshots {
     private let log: DiskLog
     private let directory: SnapDirectory
     private var marks: LogMarks
-    /// The size of the entries that were in the log at the start.
+    /// The size of the entries that were in the WAL at startup.
     private let bytesRead: Int
 
     /// When entries are large, a file is written after so many bytes of log, because the next start reads all that follows it.

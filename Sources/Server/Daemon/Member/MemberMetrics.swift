@@ -1,4 +1,4 @@
-// Counters that the member updates as it works. They are plain numbers on the member's thread; the metrics page reads them.
+// Counters that the member updates as it works. They are plain numbers on the main thread, read when /metrics is requested.
 
 import Primitives
 
@@ -13,7 +13,7 @@ package struct MemberMetrics {
     package var slowReadIndexes: UInt64 = 0
     package var defragmentsUnderWay = 0
     package var lateHeartbeats: UInt64 = 0
-    /// How many writes got "too many requests", by where too much was waiting.
+    /// The number of writes rejected with "too many requests", by the backlog that was full.
     var refusedWrites: [Backlog: UInt64] = [:]
     /// How many messages with entries from the leader were ignored because too many were waiting.
     var refusedAppends: UInt64 = 0

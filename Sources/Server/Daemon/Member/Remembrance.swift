@@ -1,13 +1,14 @@
-// Stores what this member and the others have promised each other, in places that survive when the data directory is replaced by an
-// old copy:
+// Stores ack watermarks (the latest term, vote and index that a member has acknowledged) where they survive a rollback of that member's
+// data directory:
 //
-//   --promise-file          this member's own promise, at each election, at each heartbeat and at the first entry after it, never synced
-//   DATA/member/neighbours  the others' promises, which they tell every second while they change; a leader knows better, and notes
-//                           here once that it led: after a disaster, that tells whether anything can be missing
+//   --ack-watermark-file    this member's own watermark. Written, without a sync, at each election, at each heartbeat and at the
+//                           first entry after it.
+//   DATA/member/neighbours  the peers' watermarks, which they send every second while they change. A leader also records here
+//                           once per term that it led, which shows after a disaster whether any data can be missing.
 //
-// Raft/Promise explains why. At a start the other members are asked first. A member that does not answer within an election timeout
-// is not waited for, but a candidate is asked before it gets a vote. Members of etcd do not know the question; with them, only this
-// member's own file counts.
+// `Promise` in the Raft module explains why. At startup, a member first fetches its own watermark from its peers. It waits at most an
+// election timeout for them, but always queries a candidate before voting for it. etcd members do not support the request; with them, only
+// this member's own file counts.
 
 import Formats
 import Linux
@@ -17,27 +18,27 @@ import StateMachine
 import WAL
 
 final class Remembrance {
-    static let silent = "this member has lost what it had acknowledged"
-    static let speaks = "this member has everything again"
+    static let silent = "member is fenced because it lost acknowledged data"
+    static let speaks = "member has caught up and is no longer fenced"
 
     private unowned let member: ReplicaServer
     private let own: NoteFile?
     private var noted: Promise?
-    /// No entry was noted since the last heartbeat.
+    /// No entry has been recorded since the last heartbeat.
     private var notesNext = true
     private let neighbours: NoteFile
     private var promises: [MemberID: Promise]
     private var isNeighboursFileOld = false
     private var told: Promise?
-    /// The members that have answered since the start, or do not know the question.
+    /// The peers that have responded since startup, including those that do not support watermarks.
     private var heard: Set<MemberID> = []
     private var asked: Set<MemberID> = []
-    /// Members that run etcd and do not know promises. They are asked again every minute, because they may have been replaced.
+    /// Peers that run etcd and do not support watermarks. They are retried every minute, because they may have been replaced.
     private var deaf: Set<MemberID> = []
     private var seconds = 0
     private var heldVotes: [MemberID: Message] = [:]
     private var hasComplained = false
-    /// The term in the file on silence; nil when the member is not silent.
+    /// The term in the fence file; nil if the member is not fenced.
     private(set) var silentAfter: Term?
 
     init(_ member: ReplicaServer, silentAfter: Term?) {
@@ -51,7 +52,7 @@ final class Remembrance {
             }, uniquingKeysWith: { $1 })
     }
 
-    /// The promise that a returning member made earlier; nil when there is no file or it belongs to another member.
+    /// The watermark that a restarting member recorded earlier; nil if there is no file or it belongs to another member.
     static func read(_ path: String, _ identity: LogIdentity) -> Promise? {
         guard !path.isEmpty, let line = NoteFile(path).read().first, line.count == 6, line[0] == identity.cluster.rawValue,
             line[1] == identity.member.rawValue
@@ -59,10 +60,10 @@ final class Remembrance {
         return Promise(line[2...])
     }
 
-    // MARK: Own promises
+    // MARK: This member's watermark
 
-    /// Called after each turn. Without an election this is only three comparisons. The first entry after a heartbeat, or after the start,
-    /// is noted as well: very many may be acknowledged before the next heartbeat, and the file would know of none of them.
+    /// Called after each loop iteration; without an election this costs three comparisons. The first entry after a heartbeat or after
+    /// startup is recorded too, because many entries may be acknowledged before the next heartbeat and the file would reflect none of them.
     func noteElection() {
         guard own != nil else { return }
         if noted?.term != member.raft.term || noted?.vote != member.raft.vote {
@@ -72,7 +73,7 @@ final class Remembrance {
         }
     }
 
-    /// True when there was something new.
+    /// Writes the watermark if it has changed, and returns whether it had.
     @discardableResult
     private func note() -> Bool {
         guard let own, let promise = member.raft.promise, promise != noted else { return false }
@@ -82,7 +83,7 @@ final class Remembrance {
         } catch {
             guard !hasComplained else { return true }
             hasComplained = true
-            member.warn("cannot note what this member has acknowledged", [("error", "\(error)")])
+            member.warn("failed to write the ack watermark file", [("error", "\(error)")])
         }
         return true
     }
@@ -103,7 +104,7 @@ final class Remembrance {
             isNeighboursFileOld = false
             let known = [id] + others.map(\.id)
             promises = promises.filter { known.contains($0.key) }
-            // Lost notes are sent again. If the disk fails, that shows where it matters.
+            // Peers resend their watermarks, so a failed write is harmless. A failing disk is reported by the WAL or the store.
             try? neighbours.write(promises.sorted { $0.key < $1.key }.map { [$0.key.rawValue] + $0.value.numbers })
         }
         guard let promise = member.raft.promise, promise != told else { return }
@@ -111,9 +112,9 @@ final class Remembrance {
         for other in others where !deaf.contains(other.id) && member.transport?.activeSince(other.id) != nil { ask(other) }
     }
 
-    // MARK: Silence
+    // MARK: Fencing
 
-    /// Called before any message of raft is sent. A member that falls silent must remember why after a restart.
+    /// Persists a change of the fence. Called before any Raft message is sent, because a fenced member must stay fenced after a restart.
     func keepSilence() throws(DiskError) {
         let now = member.raft.silentAfter
         guard now != silentAfter else { return }
@@ -129,8 +130,8 @@ final class Remembrance {
                 ("data-dir", member.settings.dataDirectory), ("term", "\(now)"), ("last-index", "\(member.raft.lastIndex)"),
                 (
                     "error",
-                    "its data was restored from an old copy, or the disk lost writes; it fetches what it lacks from the leader, and "
-                        + "neither votes nor campaigns until it has everything"
+                    "its data was restored from an old copy, or the disk lost writes; it fetches the missing data from the leader, and "
+                        + "neither votes nor campaigns until it has caught up"
                 ),
             ])
     }
@@ -141,7 +142,7 @@ final class Remembrance {
         return Term(String(decoding: bytes.prefix { $0 != 0x0a }, as: UTF8.self)) ?? .max - 1
     }
 
-    // MARK: The others
+    // MARK: Peers' watermarks
 
     private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
@@ -160,7 +161,7 @@ final class Remembrance {
         member.loop.turnAgain()
     }
 
-    /// Tells the other member this one's promise, and learns what it remembers.
+    /// Sends this member's watermark to a peer, and receives the one that the peer has stored for it.
     private func ask(_ other: MemberRecord) {
         guard let transport = member.transport, asked.insert(other.id).inserted else { return }
         let promise = member.raft.promise.map(\.numbers) ?? []
@@ -175,7 +176,7 @@ final class Remembrance {
         guard !member.isStopped else { return }
         asked.remove(id)
         if case .success(let answer) = result {
-            // Any other status comes from a member that is still starting, which is asked again.
+            // Any other status comes from a member that is still starting. It is queried again later.
             if answer.status == 200 || answer.status == 404 { heard.insert(id) }
             if answer.status == 404 { deaf.insert(id) }
             if answer.status == 200, let promise = Promise(Self.numbers(answer.body)[...]) { member.raft.remind(promise) }
@@ -185,8 +186,8 @@ final class Remembrance {
         member.loop.turnAgain()
     }
 
-    /// A candidate may remember this member's promise better than the member itself. If true, the message waits for the candidate's
-    /// answer.
+    /// Holds back a vote request until the candidate has responded, because it may know a later watermark of this member. Returns true if
+    /// the message was held.
     func holds(_ message: Message) -> Bool {
         guard message.kind == .vote || message.kind == .preVote, !heard.contains(message.from),
             let candidate = others.first(where: { $0.id == message.from })
@@ -196,7 +197,7 @@ final class Remembrance {
         return true
     }
 
-    /// Another member sends its promise, and gets what this one remembers about it.
+    /// Stores the watermark that a peer sends, and responds with the one previously known for that peer.
     func answer(_ body: Bytes) -> PeerPageAnswer {
         let numbers = Self.numbers(body)
         guard let id = numbers.first.map({ MemberID($0) }), others.contains(where: { $0.id == id }) else {

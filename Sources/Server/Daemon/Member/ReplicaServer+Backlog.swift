@@ -1,6 +1,5 @@
-// Protects the member from more work than it can do. Waiting work takes memory, so it is bounded. Above the limit, writers are
-// refused as in etcd ("too many requests"), and a follower accepts no more entries until it has caught up; its leader then sends
-// them again.
+// Backpressure. Pending work takes memory, so it is bounded. Above a limit, writes are rejected as in etcd ("too many requests"), and a
+// follower drops new entries until it has caught up; its leader then resends them.
 
 import GRPC
 import Linux
@@ -8,7 +7,7 @@ import Primitives
 import Raft
 
 enum Backlog: String, CaseIterable {
-    /// Writes whose result somebody is waiting for.
+    /// Proposals whose callers wait for the result.
     case outcomes
     /// Bytes that are not in the log yet.
     case log
@@ -32,7 +31,7 @@ enum Backlog: String, CaseIterable {
 }
 
 extension ReplicaServer {
-    /// Where too much is waiting; nil while all is well. Checked at each write.
+    /// The backlog that is over its limit, if any. Checked on every write.
     var backlog: Backlog? {
         if waiters.count > Backlog.outcomesMax { return .outcomes }
         if log.isBacklogged { return .log }
@@ -60,7 +59,7 @@ extension ReplicaServer {
         guard backlogTold == 0 || loop.now &- backlogTold > 10_000_000_000 else { return }
         backlogTold = loop.now
         warn(
-            "writes are refused because too much is waiting",
+            "rejecting writes because a backlog is full",
             [
                 ("waits-for", backlog.rawValue), ("reason", backlog.explanation), ("outcomes", "\(waiters.count)"),
                 ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),

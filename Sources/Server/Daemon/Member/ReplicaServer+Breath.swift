@@ -1,13 +1,13 @@
-// Keeps in touch with other members during long work that cannot be cut into slices, such as building the index of a store that
-// has arrived. Clients wait until it is done. Other members must not wait: they replace a leader that is silent for
-// an election timeout, and a leader that hears nobody steps down. Work that goes through many keys therefore pauses now and then
-// (`Breather`) to receive messages, write entries to the log, and answer.
+// Keeps Raft running during long work that cannot be sliced, such as building the index of a received store. Clients wait until the work is
+// done, but peers must not: followers replace a leader that sends nothing for an election timeout, and a leader that hears from no quorum
+// steps down. Work over many keys therefore has yield points (`Breather`), at which the member receives messages, appends to the WAL and
+// responds.
 //
-//     turn [ requests ][ consensus: apply  a million checks ~~ breath ~~ breath ~~ breath ~~      ][ flush ]
-//                                                                  |  peers' streams -> raft -> log -> peers' streams
+//     iteration [ requests ][ consensus: apply  a million checks ~~ yield ~~ yield ~~ yield ~~      ][ flush ]
+//                                                                      |  peers' streams -> Raft -> WAL -> peers' streams
 //
-// Such a pause touches only raft, the log and the peers' streams. All other results (a new leader, confirmed reads, a store to
-// send, the end of this member) are kept until the work is done: see `catchBreath`.
+// A yield touches only Raft, the WAL and the peers' streams. All other results (a new leader, confirmed reads, a snapshot to send, a halt)
+// are deferred until the work is done: see `catchBreath`.
 
 import Linux
 import Primitives
@@ -15,7 +15,7 @@ import Raft
 import StateMachine
 import WAL
 
-/// The results of such pauses that are still to be processed.
+/// The Raft results that were deferred at yield points.
 struct HeldBreath {
     var softState: SoftState?
     var readStates: [ReadState] = []
@@ -29,7 +29,7 @@ extension ReplicaServer {
         let now = Linux.Clock.monotonic()
         guard now &- max(lastBreath, loop.now) > settings.heartbeat / 4, !isStopped, !isBreathing else { return }
         lastBreath = now
-        // The current turn itself installs a store that has just arrived.
+        // A snapshot that has just arrived is installed by the current loop iteration itself.
         guard let transport, !isAlone, received == nil else { return }
         isBreathing = true
         loop.serveUrgent()
@@ -48,7 +48,7 @@ extension ReplicaServer {
     }
 
     private func perform(inBreath ready: Ready) {
-        invariant(ready.snapshot == nil && ready.committed.isEmpty, "nothing is installed or applied in a breath")
+        invariant(ready.snapshot == nil && ready.committed.isEmpty, "nothing is installed or applied at a yield point")
         var ready = ready
         if ready.softState != nil || !ready.readStates.isEmpty || ready.messages.contains(where: { $0.kind == .snapshot }) {
             var rest = held ?? HeldBreath()
@@ -61,7 +61,7 @@ extension ReplicaServer {
         write(ready)
     }
 
-    /// The work is done: processes the results of the pauses in it.
+    /// Processes the results deferred at yield points. Called when the long work is done.
     func catchBreath() {
         guard let rest = held else { return }
         held = nil
@@ -71,10 +71,10 @@ extension ReplicaServer {
         if !rest.readStates.isEmpty { confirmed(rest.readStates) }
     }
 
-    // MARK: Long turns
+    // MARK: Slow loop iterations
 
     func watchTurns() {
-        // In the turn that starts the member its data is opened, and no client waits yet.
+        // The first iteration opens the data, and no client waits for it.
         var isStarting = true
         var long = LongTurns()
         loop.observeTurn = { [unowned self] took in
@@ -83,15 +83,15 @@ extension ReplicaServer {
                 isStarting = false
                 return
             }
-            // Nor does one wait for the turn that ends it, in which the index is saved.
+            // No client waits for the last iteration either, which saves the index.
             guard !isStopped, let untold = long.note(took, now: loop.now) else { return }
             let what = parts.map { "\($0.what) \(SlowRequest.shown($0.took))" }.joined(separator: ", ")
             let tell = took > LongTurns.alarming ? warn : report
             tell(
-                "all clients waited for one turn of the member's thread",
+                "event loop was blocked",
                 [
                     ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(LongTurns.least)),
-                    ("what", what.isEmpty ? "many small things, or a wait for the processor" : what), ("long-turns-not-told", "\(untold)"),
+                    ("what", what.isEmpty ? "many small tasks, or waiting for the CPU" : what), ("suppressed", "\(untold)"),
                 ])
         }
     }

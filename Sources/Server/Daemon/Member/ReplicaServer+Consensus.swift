@@ -1,4 +1,4 @@
-// Performs the work that `MemberCore` asks for: writes, sends and applies, one thing after the other.
+// Executes the actions that `MemberCore` returns, in order: WAL writes, sends and applies.
 //
 // A leader sends entries before its own sync, so that its disk works in parallel with its followers'. SyncPolicy decides which
 // thread syncs.
@@ -166,7 +166,7 @@ extension ReplicaServer {
 
     // MARK: Applying
 
-    /// `before`: the entry after which applying has paused.
+    /// `before`: the index after which applying was paused.
     func apply(_ entries: ArraySlice<Entry>, after before: LogIndex = 0) {
         applyTimes?.begin()
         let end = sliceEnd(least: 2_000_000)
@@ -201,7 +201,7 @@ extension ReplicaServer {
         finish(entry, request, waiter, applied)
     }
 
-    /// Does what follows from an entry. Its answer is in `output`.
+    /// Completes an applied entry: responds to its caller, notifies watchers and runs its side effects. The response is in `output`.
     func finish(_ entry: Entry, _ request: LoggedRequest?, _ waiter: Waiter?, _ applied: Applied, isLong: Bool = false) {
         var waiter = waiter
         let data = entry.data ?? []
@@ -210,7 +210,7 @@ extension ReplicaServer {
             return halt(reason)
         }
         metrics.applied += 1
-        // A legacy entry (a published name, a new cluster version) is not a request in today's form. What it was is known only now.
+        // A legacy entry (a published name, a new cluster version) has no request header, so its ID is only known after applying it.
         if waiter == nil, applied.requestID != 0 { waiter = waiters.take(applied.requestID) }
         if let waiter {
             answer(waiter, applied)
@@ -300,7 +300,7 @@ extension ReplicaServer {
         }
     }
 
-    /// Asks raft to hand over the leadership. Callers watch `leader` to see when it has happened.
+    /// Starts a leadership transfer. Callers poll `leader` to see when it has completed.
     package func transferLeadership(to id: MemberID) {
         raft.transferLeader(to: id)
         loop.turnAgain()

@@ -1,8 +1,8 @@
-// Members of other releases may read this member's log: those that receive its entries, and a program that takes over its data
-// directory. Entries that they cannot read must be covered by a .snap file, and new members must receive a store instead.
+// Other releases may read this member's log: peers that receive its entries, and a binary that takes over its data directory. Entries that
+// they cannot read must be covered by a .snap file, and new members must receive a snapshot instead.
 //
-//     a legacy entry, once no member of 3.4 is left   ends a member of 3.7 that finds it
-//     everything, when the cluster version falls      may say what the lower release does not know
+//     a legacy entry, once no 3.4 member is left    crashes a 3.7 member that finds it
+//     any entry, when the cluster is downgraded     may use features that the lower release does not know
 
 import Compatibility
 import Primitives

@@ -1,12 +1,12 @@
-// Applying pauses when it has had its time, so that others are served: in the middle of an entry that deletes, compares or counts very
-// many keys, while very many watchers are told of one, or between two of very many entries. A long entry is applied by a thread that takes
-// turns with the member's (`AlternatingWork`).
+// Applying pauses when its time slice is used up, so that other calls are served: within an entry that deletes, compares or counts many
+// keys, while many watchers are notified, or between two entries of a long batch. A long entry is applied on a coroutine that alternates
+// with the main thread (`AlternatingWork`).
 //
-//     turn [ requests ][ slice of the entry ][ flush ]   turn [ requests ][ slice ][ flush ]   ...   turn [ ... ][ the rest, the answer ]
+//     iteration [ requests ][ slice of the entry ][ flush ]   ...   iteration [ requests ][ last slice, response ][ flush ]
 //
-// Until it is applied, reads are answered from the state before it (`KeyValueStore.isConcealed`): nobody was told yet that it happened.
-// What has to see the entry waits as it would for any that is not applied: later entries, and linearizable reads of a member that is not
-// the only voter. Neither may the store get half of it, nor may a compaction change the index under it.
+// Until the entry is fully applied, reads see the state before it (`KeyValueStore.isConcealed`), which is correct because it has not been
+// acknowledged. Later entries, and linearizable reads on a member that is not the only voter, wait as they do for any unapplied entry. The
+// store must not commit half of the entry, and no compaction may change the index meanwhile.
 
 import GRPC
 import Linux
@@ -30,8 +30,8 @@ final class LongEntry {
     fileprivate var hasOtherQuotas = false
     fileprivate var deferredReads: [() -> Void] = []
     fileprivate var sliceEnd: UInt64 = 0
-    /// Allocated anew after each slice. The C library joins small blocks that were freed when the member's thread next asks for a large
-    /// one, and for the keys of a large lease all at once that took 30 ms.
+    /// Reallocated after each slice. glibc coalesces freed small blocks at the next large allocation, and doing that for all keys of a
+    /// large lease at once took 30 ms.
     fileprivate var largeBlock: Bytes = []
 
     fileprivate init(_ entry: Entry, _ request: LoggedRequest, _ waiter: ReplicaServer.Waiter?) {
@@ -40,10 +40,10 @@ final class LongEntry {
 }
 
 extension ReplicaServer {
-    /// Prepares an entry if it is a long one.
+    /// Prepares to apply the entry incrementally if it visits many keys. Returns false otherwise.
     func beginLongEntry(_ entry: Entry, _ request: LoggedRequest) -> Bool {
         guard let data = entry.data, state.keysVisited(by: data.rawSpan) >= LongEntry.keysMin else { return false }
-        // Everything before it belongs to an earlier batch, so that the store can be said to have it.
+        // Earlier entries go into their own batch, so that they can be committed while this one is in progress.
         submitBatch(force: true)
         let long = LongEntry(entry, request, waiters.take(request.id))
         let core = core
@@ -58,17 +58,17 @@ extension ReplicaServer {
         return true
     }
 
-    /// When applying, or catching up, has had its time in this turn. It gets twice as much as the turn's requests took, or else a
-    /// member that is asked more than it can answer would accept ever more and finish ever less.
+    /// The deadline for applying or catching up in this loop iteration. The slice is twice as long as the iteration's requests took;
+    /// otherwise an overloaded member would accept ever more work and finish ever less.
     func sliceEnd(least: UInt64 = LongEntry.sliceNanoseconds) -> UInt64 {
         Linux.Clock.monotonic() + max(least, 2 * min(requestsTook, 5_000_000))
     }
 
-    /// Called in each turn. `toTheEnd`: for what cannot take place beside it, such as the end of this member.
+    /// Resumes paused applying; called in each loop iteration. `toTheEnd` disables pauses, for example before the member stops.
     func goOnApplying(toTheEnd: Bool = false) {
         guard let rest = unapplied else { return }
         let (began, end) = (Linux.Clock.monotonic(), toTheEnd ? .max : sliceEnd())
-        defer { turns.note("going on with entry \(rest.after)", Linux.Clock.monotonic() - began) }
+        defer { turns.note("resuming apply at entry \(rest.after)", Linux.Clock.monotonic() - began) }
         loop.turnAgain()
         if let long = longEntry {
             (state.kv.isConcealed, long.sliceEnd) = (false, end)
@@ -108,9 +108,9 @@ extension ReplicaServer {
         } while unapplied != nil && !isStopped
     }
 
-    /// Called by everything that goes through many keys. True when it was the long entry, which has rested if it was time.
+    /// Called at every yield point. Returns true if the caller is the long entry's coroutine, which yields if its slice is over.
     func restFromLongEntry() -> Bool {
-        // Between the transaction's beginning and its end, others can be shown the state before it.
+        // Readers can only be shown the previous state while the write transaction is open.
         guard let long = longEntry, long.work.isWorking, state.kv.isWriting else { return false }
         if Linux.Clock.monotonic() > long.sliceEnd { long.work.rest() }
         return true

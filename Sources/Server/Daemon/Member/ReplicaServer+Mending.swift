@@ -1,5 +1,4 @@
-// Helps another member whose store is damaged. It asks at the peer port, like for the promises: etcd's members do not know these
-// pages.
+// Serves repair requests from a peer whose store is damaged. etcd members do not have these peer endpoints.
 //
 //     POST /covey/revisions   "FROM TO" in hexadecimal   -> the records between them, as a list
 //     POST /covey/store       "MEMBER INDEX"             -> 202, and the whole store follows as a snapshot of at least that entry
@@ -9,7 +8,8 @@ import Raft
 import StateMachine
 
 extension ReplicaServer {
-    /// Raft takes a snapshot for the word of a leader. One that was only asked for says so, and no running member looks at it.
+    /// Marks a snapshot that was requested for a repair. Raft treats any snapshot as coming from a leader, so running members discard
+    /// these.
     static let mendingMark = Bytes("mend".utf8)
 
     func sendRevisions(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
@@ -22,7 +22,7 @@ extension ReplicaServer {
     func sendStore(to body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
         let words = String(decoding: body, as: UTF8.self).split(separator: " ")
         guard words.count == 2, let id = MemberID(hexadecimal: String(words[0])), let index = LogIndex(words[1]) else {
-            return answer(.error(400, "want a member and an entry"))
+            return answer(.error(400, "expected a member ID and an index"))
         }
         guard id != identity.member, state.membership[id] != nil else { return answer(.error(404, "no such member")) }
         guard transfersUnderWay == 0 else { return answer(.error(503, "a store is being sent already")) }
@@ -36,7 +36,7 @@ extension ReplicaServer {
 }
 
 extension PeerPageAnswer {
-    /// The other member fetches a whole store if that is too little.
+    /// If the records exceed this size, the peer fetches a whole store instead.
     private static let revisionBytesMax = 7 << 20
 
     /// The response to POST /covey/revisions.
@@ -45,11 +45,11 @@ extension PeerPageAnswer {
     ) -> PeerPageAnswer {
         let words = String(decoding: body, as: UTF8.self).split(separator: " ", omittingEmptySubsequences: false)
         guard words.count == 2, let from = Hexadecimal.decode(String(words[0])), let to = Hexadecimal.decode(String(words[1])) else {
-            return .error(400, "want two keys")
+            return .error(400, "expected two keys")
         }
         do {
             guard let list = try read(from, to, revisionBytesMax) else {
-                return .error(409, "these revisions are damaged here, too, or too many")
+                return .error(409, "the requested revisions are too large, or damaged on this member too")
             }
             return PeerPageAnswer(contentType: "application/octet-stream", body: list)
         } catch { return .error(500, "\(error)") }

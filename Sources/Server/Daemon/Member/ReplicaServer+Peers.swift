@@ -1,4 +1,4 @@
-// The functions of the member that the transport between members calls.
+// The callbacks through which the peer transport calls the member.
 
 import Primitives
 import Protobuf
@@ -16,7 +16,7 @@ extension ReplicaServer: PeerTransportOwner {
         }
         let before = raft.rejections
         raft.step(message)
-        // The first, the second, the fourth, and so on, because heartbeats come ten times a second.
+        // Log only at powers of two, because heartbeats arrive ten times a second.
         if raft.rejections != before, raft.rejections & before == 0 {
             warn(
                 Self.explanation(raft.lastRejection),
@@ -27,7 +27,7 @@ extension ReplicaServer: PeerTransportOwner {
     private static func explanation(_ rejection: Rejection) -> String {
         switch rejection {
         case .malformed: "ignored a malformed Raft message"
-        case .secondLeader: "a member claims to lead, and another one does; it is not listened to"
+        case .secondLeader: "ignored a message from a second leader in the same term"
         case .contradictsCommitted:
             "the leader lacks entries that this member has committed, so this member does not follow it: a majority has lost data. "
                 + "Save this member's data directory; then restore the cluster from it, or rebuild this member"
@@ -47,14 +47,14 @@ extension ReplicaServer: PeerTransportOwner {
         }
         guard message.entries.count < count else { return }
         warn(
-            "refused to propose what no member could apply",
+            "dropped a forwarded proposal that cannot be applied",
             [("from", "\(message.from)"), ("entries", "\(count - message.entries.count)")])
     }
 
-    /// Another program's member may propose that its own leader be removed (see ClientAPI.unseat). Others stop listening to a
-    /// removed member: messages to it would be lost, and their clients would wait for the whole timeout. The leader therefore hands
-    /// over first, to the proposer if there is nobody else. It proposes its removal once the others know the new leader and earlier
-    /// messages have been forwarded.
+    /// An etcd member may propose the removal of its own leader without transferring leadership first. Peers ignore a removed member, so
+    /// proposals would be lost and their clients would wait for the whole timeout. The leader therefore transfers leadership first, to the
+    /// proposer if there is no other voter. It proposes its removal once the peers know the new leader and earlier messages have been
+    /// forwarded.
     private func holdOwnRemoval(_ message: inout Message) {
         guard heldRemovals.count < ReplicaServer.heldRemovalsMax, message.entries.contains(where: removesSelf),
             let next = successor(of: identity.member, except: message.from) ?? successor(of: identity.member)
@@ -84,7 +84,7 @@ extension ReplicaServer: PeerTransportOwner {
         heldRemovals = []
     }
 
-    /// This member has known the leader for so long that the others know it, too.
+    /// Whether the leader has been known for a heartbeat interval, so that the other members know it too.
     package var leadershipIsSettled: Bool { hasLeader && loop.now &- leaderSince >= settings.heartbeat }
 
     private func removesSelf(_ entry: Entry) -> Bool {

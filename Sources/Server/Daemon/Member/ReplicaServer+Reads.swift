@@ -70,7 +70,7 @@ extension ReplicaServer {
         core.reads.retry(&core.raft, askedBefore: moment, now: loop.now) { readIDs.next() }
     }
 
-    /// Called at every heartbeat. Repeats questions whose answers may have been lost, and fails reads whose time is up.
+    /// Called at every heartbeat. Retries ReadIndex requests whose responses may have been lost, and fails reads that have timed out.
     func expireReads(_ now: UInt64) {
         for read in core.reads.takeExpired(before: now - min(now, settings.requestTimeout)) {
             read.body(timeoutReason(started: read.started))

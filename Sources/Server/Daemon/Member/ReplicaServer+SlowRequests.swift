@@ -7,13 +7,13 @@ import Protobuf
 import Raft
 import StateMachine
 
-/// The last write to the log that somebody waited for.
+/// The timing of the most recent WAL sync.
 struct SyncTime {
     var took: UInt64 = 0
     var ended: UInt64 = 0
 }
 
-/// When everything is slow, a line for each request would make it slower: so many are told in a second, and how many were not.
+/// Rate-limits slow request logs, which would slow an overloaded member down further, and counts the suppressed lines.
 struct SlowRequestLimit {
     static let perSecond = 50
 
@@ -21,7 +21,7 @@ struct SlowRequestLimit {
     private var count = 0
     private var untold = 0
 
-    /// Of those before this one nobody was told of so many; nil: nor is anybody of this one.
+    /// Returns the number of lines suppressed since the last admitted one, or nil if this line must be suppressed.
     mutating func admit(at now: UInt64) -> Int? {
         if now / 1_000_000_000 != second {
             second = now / 1_000_000_000
@@ -38,7 +38,7 @@ struct SlowRequestLimit {
 }
 
 extension ReplicaServer {
-    /// Notes that applying `data` answered `waiter` with this many bytes.
+    /// Logs the request in `data` if it was slow. `answer` is the size of its response.
     func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, answer: Int) {
         // Every put comes through here, so the clock is read only when the request may have been slow.
         let limit = min(settings.slowRequest, settings.slowApply)
@@ -49,7 +49,7 @@ extension ReplicaServer {
         let now = Linux.Clock.monotonic()
         guard now > waiter.started else { return }
         let took = now - waiter.started
-        // A sync in this turn ends before anything is applied, so it does not count as applying.
+        // A sync in this loop iteration ends before anything is applied, so it does not count as applying.
         let turn = max(loop.now, waiter.started, lastSync.ended)
         let applying = now &- turn
         guard took > settings.slowRequest || applying > settings.slowApply else { return }
@@ -62,10 +62,10 @@ extension ReplicaServer {
             ("until-committed", SlowRequest.shown(turn - waiter.started)),
         ]
         fields += partsUntilCommitted(started: waiter.started, committed: turn)
-        fields += [("applying", SlowRequest.shown(applying)), ("pending", "\(waiters.count)"), ("untold", "\(untold)")]
+        fields += [("applying", SlowRequest.shown(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(untold)")]
         warn("apply request took too long", fields)
         guard took > settings.slowRequest, let method = SlowRequest.method(data) else { return }
-        // The same in the words that tools search for.
+        // The same information in etcd's format, which tools search for.
         warn(
             "request stats",
             [
@@ -74,8 +74,8 @@ extension ReplicaServer {
             ])
     }
 
-    /// What it waited for until it was written, how long the disk took, and how long the others. On a follower the way to the leader is
-    /// in the first.
+    /// Splits the time until commit into queueing, the local WAL sync, and waiting for the quorum. On a follower, forwarding to the leader
+    /// counts as queueing.
     private func partsUntilCommitted(started: UInt64, committed: UInt64) -> [(String, String)] {
         guard let disk = written(since: started) else { return [("last-fdatasync", "before it")] }
         return [
@@ -85,13 +85,13 @@ extension ReplicaServer {
         ]
     }
 
-    /// When the disk began and ended to write what was asked for at `started`; nil when the last write was before it.
+    /// The start and end of the WAL sync for a request made at `started`; nil if the last sync ended before that.
     func written(since started: UInt64) -> (begin: UInt64, end: UInt64)? {
         guard lastSync.ended >= started else { return nil }
         return (max(started, lastSync.ended &- min(lastSync.took, lastSync.ended)), lastSync.ended)
     }
 
-    /// Once a second: what holds up one heartbeat holds up the next.
+    /// Logs at most once per second, because whatever delays one heartbeat also delays the next.
     func noteLateHeartbeat(by exceeded: UInt64) {
         guard loop.now > lateHeartbeatTold + 1_000_000_000 else { return }
         lateHeartbeatTold = loop.now
@@ -112,7 +112,7 @@ extension ReplicaServer {
                 ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(settings.slowRequest)),
                 ("until-asked", SlowRequest.shown(max(asked, started) - started)),
                 ("until-confirmed", SlowRequest.shown(max(confirmed, asked) - asked)),
-                ("until-applied", SlowRequest.shown(loop.now &- max(confirmed, asked))), ("untold", "\(untold)"),
+                ("until-applied", SlowRequest.shown(loop.now &- max(confirmed, asked))), ("suppressed", "\(untold)"),
             ])
     }
 }

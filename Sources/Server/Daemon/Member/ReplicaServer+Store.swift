@@ -1,4 +1,4 @@
-// Writes applied changes to the store in batches, and makes raft snapshots so that the log can be shortened. Compaction and slow
+// Writes applied changes to the store in batches, and makes Raft snapshots so that the log can be shortened. Compaction and slow
 // watchers are served in slices between requests.
 
 import Formats
@@ -35,7 +35,7 @@ extension ReplicaServer {
         let now = loop.now
         let isDue = core.batches.isDue(state, now: now, interval: settings.batchInterval, operationsMax: settings.batchLimit)
         let index = state.appliedIndex, appliedTerm = state.appliedTerm
-        // It is written at the very entry at which it is due, like that of etcd.
+        // As in etcd, the .snap file is written at exactly the entry at which it is due.
         let needsFile = !isInstalling && snapshots.isDue(at: index, needed: snapshotNeeded)
         guard force || isDue || needsFile else { return scheduleSubmit() }
         if needsFile {
@@ -73,7 +73,7 @@ extension ReplicaServer {
 
     /// Drops the copies in memory of what the store has.
     private func forgetStored(_ number: UInt64) {
-        // The store's thread has them as well. Whoever comes last gives the memory back, which should not be this one.
+        // The store's thread also references these buffers. The last owner frees them, and that should not be the main thread.
         if let memory = state.batchCommitted(number) { store.free(memory) }
     }
 
@@ -118,9 +118,9 @@ extension ReplicaServer {
 
     // MARK: Shortening the log
 
-    /// Five thousand entries of a megabyte would be more than most stores. A follower that has missed so much gets a store.
+    /// Caps the entries kept in memory: 5,000 entries of a megabyte would exceed most stores. A follower that lags more gets a snapshot.
     private static let catchUpBytesMost = 256 << 20
-    /// Where there is nobody to send them to.
+    /// The same cap for a member without peers.
     private static let unsentBytesMost = 4 << 20
 
     /// Drops entries from memory that the store has. Some are kept for followers that were away for a moment.
@@ -160,7 +160,7 @@ extension ReplicaServer {
             })
     }
 
-    /// The same, but at once, for a snapshot from another member.
+    /// Saves a snapshot received from another member, synchronously.
     func saveReceived(_ file: SnapFile) throws(LogError) {
         observe(try directory.snap.save(file))
         let mark = LogSnapshot(index: file.index, term: file.term, confState: file.confState)

@@ -1,11 +1,11 @@
 // Transfers whole stores between members, for a member that is too far behind for the log. Both directions stream from and to the
-// disk on other threads, while the member goes on serving.
+// disk on other threads, while the member continues serving.
 //
-//     raft wants a snapshot sent -> an image of the store, with the index and the members it stands for -> transport
+//     Raft wants a snapshot sent -> an image of the store, with the index and the members it stands for -> transport
 //     transport received one     -> <index>.snap.db, or store.received when it came as one of ours does
-//                                -> raft accepts -> .snap file and mark in the log
+//                                -> Raft accepts -> .snap file and mark in the log
 //                                -> store.new built from the image, if it is one
-//                                -> swapped with the store -> raft goes on from there
+//                                -> swapped with the store -> Raft continues from there
 //
 // After a crash in between, the mark is in the log and the image or the received store beside it; Boot continues from there.
 
@@ -100,7 +100,7 @@ extension ReplicaServer {
 
     package func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
         guard !isStopped, let snapshot = message.snapshot else { return }
-        // It was meant for the time before this member was whole again.
+        // A snapshot requested for a repair is obsolete once the member is running.
         if message.context == Self.mendingMark || !raft.isWellFormed(message) { return discard(database) }
         // Only one transfer at a time. The sender notices that this one is missing, and sends it again.
         if isInstalling || received != nil { return discard(database) }
@@ -138,7 +138,7 @@ extension ReplicaServer {
         }
     }
 
-    /// Called when raft accepts the snapshot. This member's history begins there from now on.
+    /// Called when Raft accepts the snapshot. This member's history begins there from now on.
     func accept(_ snapshot: Snapshot) {
         let metadata = snapshot.metadata
         guard let (index, database) = received, index == metadata.index else {
@@ -154,7 +154,7 @@ extension ReplicaServer {
         } catch { return halt("\(error)") }
         if case .fail(let errno) = Failpoint.snapshotMarked.hit() { return halt("\(DiskError("use", database.path, errno))") }
         guard case .image(let path) = database else {
-            // This waits for the next turn, because raft is in the middle of one.
+            // Deferred to the next loop iteration, because Raft is still processing this one.
             loop.schedule(after: 0) { [weak self] in
                 if let self, !isStopped { install(snapshot, database.path) }
             }
@@ -226,7 +226,7 @@ enum StoreSwap {
         try Disk.syncDirectory(Disk.parent(of: current))
     }
 
-    /// A crash between the two renames left the store without its name. Whatever was to replace it is looked for afterwards.
+    /// Restores the old store after a crash between the two renames. The caller then checks for a pending replacement.
     static func recover(_ current: String) throws(DiskError) {
         guard !Disk.exists(current), Disk.exists(current + ".old") else { return }
         try Disk.rename(current + ".old", to: current)

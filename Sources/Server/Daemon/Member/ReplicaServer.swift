@@ -1,18 +1,12 @@
-// One running member: consensus, log, state and store, and the turn that takes requests from proposal to answer. The member's
-// thread (loop 0) owns it and makes all calls. The logic that needs no threads, disk or clock is in `Replica/MemberCore`, which the
-// simulator runs, too. The parts:
+// One running member: Raft, WAL, state machine and store, and the loop iteration that takes a request from proposal to response. The main
+// thread (loop 0) owns it and makes all calls. The logic that needs no threads, disk or clock is in `MemberCore`, which the simulator runs
+// too.
 //
-//     Member.swift             what it owns, proposing, the turn, the end
-//     Member+Consensus.swift   raft's work: log, peers, applying
-//     Member+Breath.swift      signs of life in the middle of long work
-//     Member+Reads.swift       linearizable reads
-//     Member+Store.swift       batches to the store, snapshots of the log, compaction
-//     Member+Transfer.swift    whole stores to and from other members
-//     Member+Peers.swift       what the transport asks
-//     Member+Levels.swift      versions: what members of other releases must not find in the log
+// This file has the state, proposing, the loop iteration and shutdown. The extensions beside it cover consensus, yield points, incremental
+// apply, reads, store batches, snapshot transfer and repair, peer callbacks and version compatibility.
 //
-//     propose -> (end of turn) raft -> log, peers -> committed -> apply in order -> answers, watch events
-//                                                                  \-> every 1,000 changes or 100 ms: batch to the store
+//     propose -> (end of iteration) Raft -> WAL, peers -> committed -> apply in order -> responses, watch events
+//                                                                        \-> every 1,000 changes or 100 ms: batch to the store
 
 import Compatibility
 import Formats
@@ -43,7 +37,7 @@ package final class ReplicaServer {
         package var batchInterval: UInt64 = 100_000_000
         package var batchLimit = 1_000
         package var progressInterval: UInt64 = 600_000_000_000
-        /// The release line that this member claims; nil to follow the cluster, and `joinedAt` before its version is known.
+        /// The etcd compatibility version; nil to follow the cluster version, or `joinedAt` until that is known.
         package var level: Level?
         package var joinedAt: ClusterVersion?
         package var slowRequest: UInt64 = 300_000_000
@@ -89,10 +83,10 @@ package final class ReplicaServer {
     /// Distinguishes the current store from replaced ones, whose reports are ignored.
     var storeGeneration = 0
 
-    /// Nil in tests of a single member, which has nobody to talk to.
+    /// Nil in single-member tests.
     package internal(set) var transport: PeerTransport?
 
-    /// The client side sets it, and takes it back before it goes.
+    /// Set by the client API, which clears it before it is deallocated.
     package unowned var watches: (any WatchSink)?
     package var server: GRPCServer?
     package var onHalt: (String) -> Void = { _ in }
@@ -100,10 +94,10 @@ package final class ReplicaServer {
     package var onRemoved: (String) -> Void = { _ in }
     package var onAlarmsChanged: () -> Void = {}
     package var onPermissionsChanged: () -> Void = {}
-    /// Who wants to know which keys go with a lease that has ended.
+    /// Completes access log records. `followExpiry` returns the reply that records the keys of an expired lease.
     var accessLog: AccessLog?
     var followExpiry: () -> Reply = { .nobody }
-    /// Sends the beginning of an entry's answer, and then its rest. Without it, answers are made at once.
+    /// Streams a large response: its encoded beginning, then the remainder. If nil, responses are encoded in full.
     var sendLarge: ((Reply, Bytes, AnswerRest) -> Void)?
     package var onLeaderChanged: () -> Void = {}
     package var onVersionChanged: () -> Void = {}
@@ -112,7 +106,7 @@ package final class ReplicaServer {
         answer(.error(503, "not ready"))
     }
     package var report: (String, [(String, String)]) -> Void = { _, _ in }
-    /// Logs what an operator should look at.
+    /// Logs a warning.
     package var warn: (String, [(String, String)]) -> Void = { _, _ in }
     package var metrics = MemberMetrics()
     /// The metric families for durations. Plain counts are read from `metrics` on request.
@@ -123,11 +117,11 @@ package final class ReplicaServer {
         }
     }
     var applyTimes: ApplyTimes?
-    /// Proposals whose outcome somebody waits for.
+    /// The number of bytes written to the WAL since startup.
     package var writtenLogBytes: Int { log.writtenBytes }
     package var waitingProposals: Int { waiters.count }
     package internal(set) var isStopped = false
-    /// The member stopped for a reason that a restart does not remove. A person has to act.
+    /// The member stopped for a reason that a restart does not fix. An operator has to act.
     package private(set) var needsHelp = false
     /// The member was removed from the cluster and is about to stop.
     package private(set) var isExpelled = false
@@ -144,7 +138,7 @@ package final class ReplicaServer {
     var longEntry: LongEntry?
     /// Committed entries that wait while applying pauses, and the one before them.
     var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
-    /// How long this turn has read and answered requests.
+    /// The time that the current loop iteration spent on requests.
     private(set) var requestsTook: UInt64 = 0
     var turns = TurnTimes()
     var windows = ReadWindows()
@@ -171,7 +165,7 @@ package final class ReplicaServer {
     var slowRequestLimit = SlowRequestLimit()
     var syncStarted: UInt64 = 0
     var syncPolicy = SyncPolicy()
-    /// Somebody lists more than fits into a turn. This thread has work for them while the disk writes.
+    /// Long reads are in progress, so the main thread has work to do while the WAL syncs.
     package var hasLongReads = false
     /// The moving average of sync times in nanoseconds, and when it was last reported as too high.
     var usualSync: UInt64 = 0
@@ -186,7 +180,7 @@ package final class ReplicaServer {
     // Store
     var submitTimer: TimerID?
     let snapshots: LogSnapshots
-    /// A .snap file must cover this entry soon, however few entries there were since the last file; see `Member+Levels`.
+    /// A .snap file must cover this entry soon, however few entries there were since the last file; see `snapshotNeeded`.
     var snapshotNeededAt: LogIndex = 0
     /// The last entry in a form that crashes 3.7 members.
     var legacyIndex: LogIndex
@@ -252,7 +246,7 @@ package final class ReplicaServer {
     /// The last entry that is durable in the store.
     package var storedIndex: LogIndex { core.batches.storedIndex }
 
-    /// The release line that this member presents to clients and to other members.
+    /// The etcd compatibility version that this member presents to clients and peers.
     package var level: Level {
         if let level = settings.level { return level }
         return (state.membership.version ?? settings.joinedAt).map { Level.least(for: $0) } ?? .usual
@@ -268,7 +262,7 @@ package final class ReplicaServer {
     package var peerStatus: [RaftNode.PeerStatus] { raft.peerStatus }
     package var raftRole: Raft.Role { raft.role }
     package var vote: MemberID { raft.vote }
-    /// The member neither votes nor campaigns.
+    /// Whether the member is fenced after losing data: it neither votes nor campaigns.
     package var isSilent: Bool { raft.silentAfter != nil }
 
     /// Why this member cannot recover lost data; nil when it can, or when nothing was lost.
@@ -276,11 +270,11 @@ package final class ReplicaServer {
         guard isAlone, let term = raft.silentAfter else { return nil }
         return
             "\(settings.dataDirectory) is older than what this member has acknowledged in term \(term); it ends at entry \(raft.lastIndex)."
-            + " It is the only voter, so nobody else has the rest. Put the newest data back; or, to go on without what was "
-            + "acknowledged since: rm -f \(settings.promiseFile) \(directory.silenceFile)"
+            + " It is the only voter, so no other member has the missing data. Restore the newest data or, to accept the loss of the "
+            + "later writes: rm -f \(settings.promiseFile) \(directory.silenceFile)"
     }
 
-    /// True for the only voter: nobody was told of anything that it has not applied.
+    /// Whether this member is the only voter, in which case nothing was acknowledged that it has not applied.
     var isAlone: Bool { raft.isOnlyVoter }
 
     /// Starts to take part in the cluster. `transport` must be connected already.
@@ -288,7 +282,7 @@ package final class ReplicaServer {
         self.transport = transport
         syncPeers()
         quotas.reload(state.kv)
-        // What is known to be committed, a new cluster's member list to begin with, says who votes.
+        // Apply the committed entries first, including a new cluster's member list, because they determine the voters.
         driveToTheEnd()
         if isStopped { return }
         remembrance.begin()
@@ -382,7 +376,7 @@ package final class ReplicaServer {
         }
     }
 
-    // MARK: The turn
+    // MARK: The loop iteration
 
     private func turn() {
         guard !isStopped else { return }
@@ -456,7 +450,7 @@ package final class ReplicaServer {
         return EtcdError.timeout
     }
 
-    /// With very many leases this goes on after each turn, a slice at a time.
+    /// If many leases expire at once, this continues in slices after each loop iteration.
     private func expireLeases() {
         guard !isStopped else { return }
         for lease in core.takeExpiredLeases(max: 64) { revoke(expired: lease) }
@@ -464,7 +458,7 @@ package final class ReplicaServer {
         guard isExpiringLeases else { return }
         loop.afterTurn { [weak self] in
             self?.expireLeases()
-            // Revocations are proposed in a turn.
+            // Revocations are proposed in a loop iteration.
             self?.loop.turnAgain()
         }
     }
@@ -484,7 +478,7 @@ package final class ReplicaServer {
     /// See `MemberCore.renew` for when the result may be sent to a client.
     func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.Renewal {
         let renewal = core.renew(lease, now: Nanoseconds(loop.now), isCounted: isCounted)
-        // Otherwise the next leader would go on with the remaining time from before this renewal.
+        // Otherwise the next leader would continue with the remaining time from before this renewal.
         if case .renewed(_, clearCheckpoint: true) = renewal { proposeCheckpoints([(lease, 0)]) }
         return renewal
     }
@@ -509,18 +503,18 @@ package final class ReplicaServer {
         report("quotas by prefix changed", [("count", "\(quotas.quotas.count)")])
         for prefix in quotas.ignored.prefix(8) {
             warn(
-                "a quota is not enforced: its limit is no number of bytes, or there are too many quotas",
+                "a quota is not enforced: its limit is not a number of bytes, or there are too many quotas",
                 [("prefix", AccessKeyText.text(prefix)), ("most", "\(PrefixQuotas.countMax)")])
         }
     }
 
-    /// Against what the store uses: pages that were freed are room, without a pause to give them back to the file system; but
-    /// not while somebody reads a state that has them, because the file grows by as much.
+    /// Compares the quota with the bytes in use, so freed pages count as free space without a defragmentation. Pages pinned by an open read
+    /// do not, because the file grows by that much.
     package func hasRoom(for cost: Int) -> Bool {
         QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + store.pinnedBytes, quota: settings.quotaBytes)
     }
 
-    /// Raises the alarm that tells the cluster that this store has outgrown its quota.
+    /// Raises the NOSPACE alarm for this member.
     package func raiseNoSpace() {
         let own = identity.member.rawValue
         guard !quotaAlarmProposed, !state.alarms.list(.nospace).contains(where: { $0.member == own }) else { return }
@@ -544,14 +538,14 @@ package final class ReplicaServer {
         if !hasRoom(for: 1) { raiseNoSpace() }
     }
 
-    // MARK: The end
+    // MARK: Shutdown
 
     /// Stops the member, because it must not acknowledge anything any more. Either the disk has failed, or the log contains
     /// something that it cannot apply.
     func halt(_ reason: String) {
         guard !isStopped else { return }
         if isBreathing {
-            // Clients are told when the current work is done.
+            // Clients are failed when the current long work is done.
             if held == nil { held = HeldBreath() }
             held?.halt = reason
             return
@@ -567,7 +561,7 @@ package final class ReplicaServer {
         halt("\(reason)")
     }
 
-    /// Nobody listens to a removed member. Waiting requests would wait for ever, and new ones are refused at once.
+    /// Fails waiting requests and rejects new ones, because peers ignore a removed member and they would never complete.
     func expel() {
         isExpelled = true
         failEverybody()

@@ -1,5 +1,5 @@
-// Carries an answer to the caller, and says who the caller is. Services know neither gRPC nor HTTP: for them, a call over either,
-// or from inside the server (an election, a lock, a health check), is a `Reply`.
+// The destination of a response, and the caller's credentials. Services know neither gRPC nor HTTP: a call over either, or from inside the
+// server (an election, a lock, a health check), is a `Reply`.
 
 import GRPC
 import MVCC
@@ -9,15 +9,15 @@ import Transport
 
 package enum Reply {
     case call(Call)
-    /// The access log has taken a note of this one, and is told how it ends. Without an object, which would cost as much as the log.
+    /// A gRPC call with an open access log record. A separate case, because allocating an interceptor would cost as much as logging.
     case noted(Call, AccessNote)
     case body((Result<Bytes, GRPCStatus>) -> Void)
     case pieces(PieceTaker)
     case nobody
-    /// One of these, and somebody who wants to know when it is answered.
+    /// Another reply, wrapped by an interceptor that observes its completion.
     case told(ToldCall)
 
-    /// The call that is answered over gRPC.
+    /// The underlying gRPC call, if any.
     var call: Call? {
         switch self {
         case .call(let call), .noted(let call, _): call
@@ -26,7 +26,7 @@ package enum Reply {
         }
     }
 
-    /// Tells all who want to know that a large answer has begun, or why not. It may take the client minutes to read the rest.
+    /// Notifies the interceptors that a large response has started, or has failed to. The client may take minutes to read the remainder.
     func began(_ log: AccessLog?, answerBytes: Int, _ failure: GRPCStatus?) {
         switch self {
         case .noted(_, let note): log?.end(note, answerBytes: answerBytes, failure)
@@ -38,10 +38,10 @@ package enum Reply {
     }
 }
 
-/// Who can take a large range in pieces. An object, because replies are copied at each write and most are only a call.
+/// A destination that can receive a large range in chunks. A class, to keep `Reply` small: replies are copied on every write.
 package final class PieceTaker {
     let whole: (Result<Bytes, GRPCStatus>) -> Void
-    /// Gets the beginning, and makes the remainder.
+    /// Receives the encoded beginning and a cursor for the remainder.
     let rest: (Bytes, AnswerRest) -> Void
 
     init(_ whole: @escaping (Result<Bytes, GRPCStatus>) -> Void, rest: @escaping (Bytes, AnswerRest) -> Void) {
@@ -60,7 +60,7 @@ package struct Caller {
     package var isGateway = false
     /// The call itself. Only the gateway sets it, because its replies do not contain it.
     package var call: Call?
-    /// The trace it belongs to, as the gateway read it. Of other calls the transport knows that.
+    /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
     package var traceParent: Bytes?
     /// The user when the call began. Calls that wait, for a lock or a leadership, outlive the tokens they came with.
     package var user: Bytes?

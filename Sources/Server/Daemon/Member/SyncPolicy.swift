@@ -1,4 +1,4 @@
-// Decides which thread syncs the log. While the disk is fast the member's own thread does it, which saves two thread switches. That
+// Decides which thread syncs the log. While the disk is fast the main thread does it, which saves two thread switches. That
 // thread also serves connections, so one slow sync is enough to move the work to the log's thread, where a slow disk delays only
 // those who wait for it. The work moves back only after many fast syncs in a row.
 
@@ -6,7 +6,7 @@ struct SyncPolicy {
     /// Longer than a good disk takes. A single slow sync may be chance; several in a short time mean a slow disk.
     static let slow: UInt64 = 3_000_000
     static let slowMost = 5
-    /// Longer than clients should wait for calls that do not need the disk.
+    /// A single sync this slow is enough: it exceeds what calls that do not need the disk should wait.
     static let outstanding: UInt64 = 20_000_000
     static let quickInARow = 20
 

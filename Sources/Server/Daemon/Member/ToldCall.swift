@@ -1,5 +1,4 @@
-// The reply of a call, and somebody who wants to know what comes of it: the access log, a trace, or a quota that has promised room.
-// One can stand around another.
+// Wraps a reply to observe the call's progress and result, for the access log, a trace or a quota reservation. Interceptors can be nested.
 
 import GRPC
 import MVCC
@@ -10,25 +9,25 @@ package class ToldCall {
 
     init(_ reply: Reply) { self.reply = reply }
 
-    /// Whom the answer goes to in the end.
+    /// The innermost reply, which receives the response.
     final var target: Reply { if case .told(let next) = reply { next.target } else { reply } }
 
-    /// Tells all who stand around the reply.
+    /// Calls `event` for this interceptor and all nested ones.
     final func tellAll(_ event: (ToldCall) -> Void) {
         event(self)
         if case .told(let next) = reply { next.tellAll(event) }
     }
 
-    /// A read need not wait any longer, and is answered now.
+    /// Called when a read has finished waiting and is about to be served.
     func reading() {}
 
-    /// A long entry has made its changes, and can still rest: this is the time to go through them. They are not applied yet.
+    /// Called when a long entry has made its changes and can still yield, which is the time to iterate over them. They are not visible yet.
     func changedMany(in kv: KeyValueStore) {}
 
-    /// A change is applied, and will be answered at once.
+    /// Called when a write has been applied, just before its response is sent.
     func applied(hasChanges: Bool) {}
 
-    /// The answer is about to leave.
+    /// Called when the response is about to be sent.
     final func end(_ result: Result<Bytes, GRPCStatus>) {
         switch result {
         case .success(let answer): end(answerBytes: answer.count, nil)

@@ -1,5 +1,5 @@
-// Measures how long the member's thread works without a break, because everybody waits that long. The time is counted for each
-// turn, without an atomic or a lock. Only work that takes milliseconds is also recorded by name.
+// Measures the duration of each main loop iteration, because every client waits that long. It uses no atomics or locks. Only work that
+// takes milliseconds is also recorded by name.
 
 import Primitives
 import Telemetry
@@ -11,11 +11,11 @@ struct TurnTimes {
 
     private static let bounds = OwnFamilies.turnBounds.map { UInt64(($0 * 1e9).rounded()) }
 
-    /// The number of turns in each bucket of the metric. The last one has no bound.
+    /// The number of iterations in each histogram bucket. The last bucket is unbounded.
     private(set) var counts = [UInt64](repeating: 0, count: bounds.count + 1)
     private(set) var sum: UInt64 = 0
     private(set) var longest: UInt64 = 0
-    /// The parts of the present turn.
+    /// The slow parts of the current iteration.
     private var parts: [(what: String, took: UInt64)] = []
 
     @inline(__always)
@@ -28,7 +28,7 @@ struct TurnTimes {
         if parts.count > TurnTimes.partsMax { parts = parts.sorted { $0.took > $1.took }.dropLast() }
     }
 
-    /// Returns what took long in the turn, longest first.
+    /// Returns what took long in the loop iteration, longest first.
     mutating func end(_ took: UInt64) -> [(what: String, took: UInt64)] {
         counts[took <= 1_000_000 ? 0 : Self.bounds.prefixCount { $0 < took }] += 1
         sum &+= took
@@ -40,7 +40,7 @@ struct TurnTimes {
     }
 }
 
-/// Decides which long turns are told, so that a busy machine does not fill the log.
+/// Rate-limits the logging of slow loop iterations, so that a busy machine does not flood the log.
 struct LongTurns {
     static let least: UInt64 = 10_000_000
     /// From here on heartbeats are late, which is worth a warning.
@@ -49,8 +49,8 @@ struct LongTurns {
     private var told: (at: UInt64, took: UInt64) = (0, 0)
     private var untold = 0
 
-    /// One in ten seconds is told, each that is twice as long as that one, and each of more than a second. Returns how many were left
-    /// out before it; nil when this one is not to be told.
+    /// Logs one iteration per ten seconds, plus any that is twice as long as the last logged one or longer than a second. Returns the
+    /// number suppressed before this one, or nil to suppress it.
     mutating func note(_ took: UInt64, now: UInt64) -> Int? {
         guard took > LongTurns.least else { return nil }
         guard took > min(2 * told.took, 1_000_000_000) || now &- told.at > 10_000_000_000 else {

@@ -1,7 +1,7 @@
-// One other member: how messages reach it, and whether it is there.
+// The connection state of one peer, and the channels that carry messages to it.
 //
-//     a member      two streams it opened with us (writers), two we opened with it (readers), POSTs, one snapshot
-//     a remote      POSTs only: somebody who asked before we knew it as a member, and must be answered
+//     a member      two streams that it opened (writers), two that we opened (readers), POSTs, one snapshot
+//     a remote      POSTs only: a server that contacted us before we knew it as a member, and needs responses
 
 import Linux
 import Primitives
@@ -65,7 +65,7 @@ final class Peer {
     // MARK: Sending
 
     func send(_ message: Message) {
-        invariant(message.kind != .snapshot, "a snapshot has a way of its own")
+        invariant(message.kind != .snapshot, "snapshots are sent with sendSnapshot")
         if message.kind == .append, let writer = appendWriter {
             if write(message, writer) { return }
         }
@@ -73,7 +73,7 @@ final class Peer {
         if !pipeline.send(message) { lost() }
     }
 
-    /// False when the stream is gone and the message needs another way.
+    /// Returns false if the stream is closed and the message must use another channel.
     private func write(_ message: Message, _ writer: StreamWriter) -> Bool {
         switch writer.send(message) {
         case .sent(let bytes):
@@ -107,7 +107,7 @@ final class Peer {
         transport.reportSnapshot(id, ok: problem == nil)
     }
 
-    // MARK: Streams it opened
+    // MARK: Streams opened by the peer
 
     func attach(_ kind: StreamKind, _ call: Call) {
         let writer = StreamWriter(kind, call, transport.server) { [weak self] in self?.detached($0) }
@@ -145,7 +145,7 @@ final class Peer {
         messageWriter?.flush()
     }
 
-    // MARK: Whether it is there
+    // MARK: Connectivity
 
     func readerChanged(_ reader: StreamReader, problem: String?) {
         if let problem {
@@ -156,8 +156,8 @@ final class Peer {
         }
     }
 
-    /// Called when the member's host says that nobody listens at this URL. Once that is true for all its URLs, the member's process
-    /// has ended, which is reported once. A host that is off or cut off does not answer at all.
+    /// Called when a connection to this URL is refused. If all of the member's URLs refuse, its process has exited, which is reported once.
+    /// A host that is down or partitioned does not respond at all.
     func refused(at url: HTTPOrigin) {
         guard var refusals else { return }
         if !refusals.contains(url) { refusals.append(url) }
@@ -177,7 +177,7 @@ final class Peer {
 
     private func becameActive() {
         guard activeSince == nil else { return }
-        // The time of the turn, which is never ahead of the times it is compared with.
+        // The time of the loop iteration, which is never ahead of the times it is compared with.
         activeSince = transport.loop.now
         refusals = nil
         counters?.active.set(1)

@@ -7,7 +7,7 @@ import TLS
 import Transport
 
 package struct PeerRequest: Sendable, Equatable {
-    /// The member's URLs, which are tried in order until one answers.
+    /// The member's URLs, which are tried in order until one responses.
     package var urls: [String]
     /// The path, with a leading slash.
     package var path: String
@@ -61,15 +61,15 @@ package struct PeerFailure: Error, Equatable, Sendable, CustomStringConvertible 
 package typealias PeerResult = Result<PeerResponse, PeerFailure>
 
 package enum PeerFetch {
-    /// No member sends a longer answer.
+    /// No member sends a longer response.
     static let bodyBytesMax = 8 << 20
 
-    /// Calls `done` once, in a later turn.
+    /// Calls `done` once, in a later loop iteration.
     static func start(_ request: PeerRequest, _ client: HTTP1Client, _ done: @escaping (PeerResult) -> Void) {
         Fetch(request, client, done).next(PeerFailure(description: "no usable URL in \(request.urls)"))
     }
 
-    /// The same for a program that has no loop yet. It blocks until there is a result.
+    /// A blocking variant, for callers that have no event loop yet.
     package static func wait(_ request: PeerRequest, tls: TLSContext? = nil) -> PeerResult {
         let loop: EventLoop
         do throws(SystemError) { loop = try EventLoop() } catch { return .failure(PeerFailure(description: "\(error)")) }
@@ -125,7 +125,7 @@ package enum PeerFetch {
         func body(_ bytes: RawSpan) {
             guard response.body.count + bytes.byteCount <= PeerFetch.bodyBytesMax else {
                 call?.cancel()
-                return finish(.failure(PeerFailure(description: "\(request.path): the answer is too long")))
+                return finish(.failure(PeerFailure(description: "\(request.path): the response is too long")))
             }
             response.body.append(bytes)
         }

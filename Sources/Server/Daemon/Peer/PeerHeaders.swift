@@ -35,7 +35,7 @@ struct PeerHeaders {
         self.urls = urls.joined(separator: ",")
     }
 
-    /// The headers of every request to another member's raft paths.
+    /// The headers of every request to another member's Raft paths.
     var outgoing: HTTPFields {
         var fields: HTTPFields = [
             .init(Name.cluster, "\(identity.cluster)"), .init(Name.from, "\(identity.member)"),
@@ -49,7 +49,7 @@ struct PeerHeaders {
         case good
         /// Answer with status 412 and this text.
         case refused(String)
-        /// Close the connection without an answer.
+        /// Close the connection without a response.
         case cut
     }
 
@@ -73,7 +73,7 @@ struct PeerHeaders {
         return ClusterVersion(text)
     }
 
-    /// The server's version according to a stream's answer; nil when it has no version, or is too old for streams.
+    /// The server's version according to a stream's response; nil when it has no version, or is too old for streams.
     static func streamVersion(_ fields: HTTPFields) -> ClusterVersion? {
         guard let version = version(fields[Name.version]), version >= ClusterVersion(2, 1) else { return nil }
         return version

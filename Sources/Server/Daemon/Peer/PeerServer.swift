@@ -1,4 +1,4 @@
-// The peer port, which answers other members. The error texts are part of etcd's protocol.
+// The HTTP handlers of the peer port. The error texts are part of etcd's protocol.
 
 import Formats
 import HTTP1
@@ -135,7 +135,7 @@ extension PeerTransport {
         peer.attach(kind, call)
     }
 
-    // MARK: Pages
+    // MARK: Other endpoints
 
     private func servePage(_ path: String, _ request: HTTPRequest, _ call: Call) -> (any HTTPBodyReceiver)? {
         switch path {
@@ -145,7 +145,7 @@ extension PeerTransport {
             if allow("GET", request, call) { ask(.version, call, []) }
         case "/downgrade/enabled":
             guard allow("GET", request, call) else { return nil }
-            // With more than one voter the answer comes later, so the receiver of the body holds the call.
+            // With more than one voter the response comes later, so the receiver of the body holds the call.
             return gather(call, max: PeerTransport.pageBytesMax) { [self] _ in ask(.downgradeEnabled, call, clusterHeader) }
         case "/members/hashkv":
             guard allow("GET", request, call) else { return nil }
@@ -160,7 +160,7 @@ extension PeerTransport {
         case "/leases/internal":
             guard allow("POST", request, call, says: false) else { return nil }
             return gather(call, max: PeerTransport.pageBytesMax) { [self] body in
-                // Old members lose the connection over this, because nobody can know what they meant.
+                // Reject an empty body explicitly. Old etcd members drop the connection on it.
                 if body.isEmpty { return server.respond(call, .error(400, "error unmarshalling request"), []) }
                 ask(.leaseTimeToLive(body: body), call, [])
             }

@@ -5,10 +5,10 @@
 //     sendSnapshot   -> POST /raft/snapshot               /
 //
 // One loop's thread owns the transport, which must live until the loop has finished. Create it after everything that sends at the
-// end of a turn has registered there (`EventLoop.atEndOfTurn`), so that messages leave in the same turn.
+// end of a loop iteration has registered there (`EventLoop.atEndOfTurn`), so that messages leave in the same loop iteration.
 //
 // Limits: at most 64 MiB wait for a member whose stream is slow, and 64 messages for a member without streams. Messages beyond that
-// are dropped, and the member is reported as unreachable. A connection that is silent or takes nothing for five seconds is closed.
+// are dropped, and the member is reported as unreachable. A connection that makes no progress for five seconds is closed.
 
 import Compatibility
 import Formats
@@ -27,7 +27,7 @@ package final class PeerTransport {
         package var serverVersion = "\(Level.usual.release)"
         /// This server's own URLs. Members that do not know it yet need them to answer.
         package var peerURLs: [String] = []
-        /// The folder for received databases, on the same disk as the data directory.
+        /// The directory for received databases, on the same disk as the data directory.
         package var snapshotDirectory = ""
         /// Databases that can be read while they arrive become stores here, as `PATH.incoming-N`. Nil to save all of them as files.
         package var storePath: String?
@@ -47,7 +47,7 @@ package final class PeerTransport {
 
     /// Senders that are not members are remembered so that they can be answered. There should never be many.
     static let remotesMax = 64
-    /// Three heartbeats fit into the time after which a silent member counts as dead.
+    /// Three heartbeats fit into the timeout after which an idle connection counts as dead.
     static let heartbeatInterval: UInt64 = 1_666_000_000
 
     package let loop: EventLoop
@@ -65,7 +65,7 @@ package final class PeerTransport {
     private let tlsServer: TLSContext?
     private let resolver: Resolver
     private var listeners: [Listener] = []
-    /// Other servers, whose idle connections may be closed to make room for a member's.
+    /// The other servers in this process, whose idle connections may be closed to free a file descriptor for a peer.
     var neighbours: () -> [GRPCServer] = { [] }
     var peers: [MemberID: Peer] = [:]
     private var listed: Set<MemberID> = []
@@ -153,7 +153,7 @@ package final class PeerTransport {
         let judged: (Bool) -> Void = { [weak self] isAccepted in
             if !isAccepted {
                 let why = PeerAddressRule.refusal(peer, remoteHost: remote)
-                self?.note("refused \(remote): its certificate does not fit this address: \(why)", nil as String?)
+                self?.note("refused \(remote): its certificate does not match this address: \(why)", nil as String?)
             }
             decide(isAccepted)
         }
@@ -171,14 +171,14 @@ package final class PeerTransport {
 
     package func removePeer(_ id: MemberID) { peers.removeValue(forKey: id)?.stop() }
 
-    /// Adds members that a new member learned of at boot, because they must be answered before the log names them. Their URLs in
-    /// the list count for more than those they report, which may be out of date.
+    /// Adds a peer that a joining member learned of at boot, and must respond to before the log lists it. The URLs from the member list
+    /// take precedence over those that the peer reports, which may be outdated.
     package func addRemote(_ id: MemberID, listedAt urls: [String]) {
         addRemote(id, urls: urls)
         listed.insert(id)
     }
 
-    /// Adds a server that is not known as a member yet, but may have to be answered. It has told us its URLs.
+    /// Adds a server that is not known as a member yet but may need responses, with the URLs that it reported.
     package func addRemote(_ id: MemberID, urls: [String]) {
         guard !isStopped, id != identity.member else { return }
         if let known = peers[id] {
@@ -197,11 +197,11 @@ package final class PeerTransport {
 
     // MARK: Sending
 
-    /// Queues messages, which leave with `flush` or at the end of the turn. Snapshots cannot be sent this way.
+    /// Queues messages, which leave with `flush` or at the end of the loop iteration. Snapshots cannot be sent this way.
     package func send(_ messages: [Message]) {
         guard !isStopped else { return }
         for message in messages {
-            // Messages to removed members are dropped silently, because raft will learn of the removal.
+            // Messages to removed members are dropped silently, because Raft will learn of the removal.
             guard let peer = peers[message.to], owner?.isRemoved(message.to) == false else { continue }
             peer.send(message)
         }
@@ -211,7 +211,7 @@ package final class PeerTransport {
     package func flush() { if !isStopped { server.flush() } }
 
     /// Writes the queued messages of the streams to members, but touches no other connection. So it can be called at any point of a
-    /// turn.
+    /// loop iteration.
     package func flushStreams(withSignOfLife: Bool) {
         guard !isStopped else { return }
         for peer in peers.values {
@@ -250,7 +250,7 @@ package final class PeerTransport {
             switch self {
             case .removed: "cannot process message from removed member"
             case .notForUs: "message is for another member"
-            case .fromNobody: "message is from nobody"
+            case .fromNobody: "message has no sender"
             }
         }
     }
@@ -272,7 +272,7 @@ package final class PeerTransport {
 
     func handOver(_ message: Message, _ database: ReceivedDatabase) { owner?.receivedSnapshot(message, database) }
 
-    /// Reported on a later turn, once for everything lost in this one.
+    /// Reported on a later loop iteration, once for everything lost in this one.
     func reportUnreachable(_ id: MemberID) {
         if unreachables.isEmpty {
             loop.schedule(after: 0) { [weak self] in

@@ -28,12 +28,11 @@ package protocol PeerTransportOwner: AnyObject {
     /// Called when another member says that this one was removed (410, 403). The server must stop and not come back with its data.
     func selfRemoved(_ reason: String)
 
-    /// Called for a page of the peer port, whose method, path and cluster id are checked already. Must be answered once, now or
-    /// later.
+    /// Serves a peer endpoint. The method, path and cluster ID have been checked. The completion must be called exactly once, now or later.
     func page(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void)
 }
 
-/// Pages of the peer port whose content comes from the member. Paths and formats are etcd's.
+/// The peer endpoints that the member serves. Paths and formats are etcd's.
 package enum PeerPage: Equatable, Sendable {
     /// GET /members: the members as a line of JSON, sorted by id. The list must not be empty with status 200.
     case members
@@ -51,7 +50,7 @@ package enum PeerPage: Equatable, Sendable {
     case leaseTimeToLive(body: Bytes)
     /// POST /covey/promise: only known to Covey; see `Remembrance`.
     case promise(body: Bytes)
-    /// POST /covey/revisions and /covey/store: the same; see `Member+Mending`.
+    /// POST /covey/revisions and /covey/store: store repair, also only known to Covey.
     case revisions(body: Bytes)
     case store(body: Bytes)
 }

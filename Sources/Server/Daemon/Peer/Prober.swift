@@ -1,5 +1,5 @@
-// Asks a member for its time every four seconds, to measure the network delay and how far the clocks differ. The results are used
-// only for metrics and warnings.
+// Requests a peer's time every four seconds, to measure the round trip and the clock drift. The results are used only for metrics and
+// warnings.
 
 import HTTP1
 import Linux
@@ -75,7 +75,7 @@ package enum ProbeText {
         Bytes("{\"OK\":true,\"Now\":\"\(UTCTime.text(wall))\"}\n".utf8)
     }
 
-    /// The time in an answer, in nanoseconds since 1970.
+    /// The time in a response, in nanoseconds since 1970.
     package static func time(_ answer: String) -> Int64? {
         let mark = "\"Now\":\""
         guard let start = answer.indices.first(where: { answer[$0...].hasPrefix(mark) }) else { return nil }

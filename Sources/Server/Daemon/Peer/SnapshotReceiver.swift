@@ -28,7 +28,7 @@ final class SnapshotReceiver: HTTPBodyReceiver {
     private var isPaused = false
     private var isOver = false
     private var hasWritten = false
-    /// Small pieces are collected up to this size before they are written.
+    /// Small chunks are collected up to this size before they are written.
     private var piece: Bytes = []
     private static let pieceBytes = 256 << 10
 
@@ -156,7 +156,7 @@ final class SnapshotReceiver: HTTPBodyReceiver {
     func failed() {
         guard !isOver else { return }
         drop()
-        transport.note("the sender of a snapshot broke off", message?.from)
+        transport.note("the sender aborted a snapshot transfer", message?.from)
     }
 
     private func drop() {

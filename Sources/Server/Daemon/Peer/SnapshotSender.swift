@@ -1,5 +1,5 @@
 // Sends one snapshot to a member: the message, then the database, as the body of one POST. Another thread reads the database a few
-// pieces ahead of the socket, so its size costs neither memory nor time on the loop.
+// chunks ahead of the socket, so its size costs neither memory nor time on the loop.
 
 import Formats
 import HTTP1
@@ -64,7 +64,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
             call.cancel()
             isBroken = true
             database = nil
-            finish("POST /raft/snapshot: the member took nothing for \(SnapshotSender.patience / 1_000_000_000) s")
+            finish("POST /raft/snapshot: the member read nothing for \(SnapshotSender.patience / 1_000_000_000) s")
         }
     }
 
@@ -94,7 +94,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
         return pieces.isEmpty && isComplete ? .end : .more
     }
 
-    /// Requests more pieces when few are left.
+    /// Requests more chunks when few are left.
     private func read() {
         guard !isReading, !isComplete, !isBroken, pieces.count <= SnapshotSender.piecesAhead / 2, let database else { return }
         isReading = true
@@ -127,7 +127,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
                 isComplete = true
                 database = nil
             }
-            if rest < 0 || (isComplete && rest > 0) { problem = "the database is not as long as it said" }
+            if rest < 0 || (isComplete && rest > 0) { problem = "the database size differs from its announced size" }
         }
         if problem != nil { isBroken = true }
         call?.bodyReady()
@@ -135,7 +135,7 @@ final class SnapshotSender: HTTP1ResponseHandler, HTTP1BodySource {
 
     private var problem: String?
 
-    // MARK: The answer
+    // MARK: The response
 
     func head(_ head: HTTPResponseHead) { status = head.status }
     func body(_ bytes: RawSpan) { if text.count < 4096 { text.append(bytes) } }

@@ -84,7 +84,7 @@ final class StreamReader: HTTP1ResponseHandler {
         isConnected = false
     }
 
-    // MARK: The answer
+    // MARK: The response
 
     func head(_ head: HTTPResponseHead) {
         status = head.status
@@ -123,7 +123,7 @@ final class StreamReader: HTTP1ResponseHandler {
     }
 
     private func passedOver(_ error: PeerWireError) {
-        if !isStopped { peer.transport.note("passed over: \(error)", peer.id) }
+        if !isStopped { peer.transport.note("skipped message: \(error)", peer.id) }
     }
 
     func ended() {
@@ -139,7 +139,7 @@ final class StreamReader: HTTP1ResponseHandler {
         if case .refused = error, let url, !isStopped { peer.refused(at: url) }
     }
 
-    /// Logs the text that tools look for.
+    /// Logs with etcd's wording, which tools search for.
     private func tell(_ message: String, _ reason: String? = nil) {
         peer.transport.report(
             message, [("stream-reader-type", kind.rawValue), ("remote-peer-id", "\(peer.id)")] + (reason.map { [("error", $0)] } ?? []))

@@ -1,6 +1,6 @@
-// Our end of a stream that a member opened with us. Messages for it go into the answer to its GET, which never ends.
+// Our end of a stream that a member opened with us. Messages for it go into the response to its GET, which never ends.
 //
-// Each message is encoded once, straight into the connection's buffer as a chunk. All messages of one turn leave in one write.
+// Each message is encoded once, straight into the connection's buffer as a chunk. All messages of one loop iteration leave in one write.
 
 import Primitives
 import Raft
@@ -13,8 +13,7 @@ enum StreamKind: String, CaseIterable {
 }
 
 final class StreamWriter: CallObserver {
-    /// How many bytes may wait for a member that reads slowly. More are dropped, and consensus is told, so that it starts to probe
-    /// again.
+    /// The most bytes queued for a slow peer. Further messages are dropped and reported to Raft, which falls back to probing.
     static let queueBytesMax = 64 << 20
 
     let kind: StreamKind

@@ -7,13 +7,13 @@ import Transport
 enum PeerURL {
     /// Nil when the text is not a peer URL.
     static func origin(_ text: String) -> HTTPOrigin? {
-        guard let url = try? URLList.parseOne(text) else { return nil }  // why does not matter: another is tried
+        guard let url = try? URLList.parseOne(text) else { return nil }  // an invalid URL is skipped
         if url.isUnix { return HTTPOrigin(isTLS: url.usesTLS, path: url.socketPath) }
         return HTTPOrigin(isTLS: url.usesTLS, host: url.host, port: url.port)
     }
 }
 
-/// Returns the URL that worked last. After a failure it moves on to the next one, round and round.
+/// Returns the URL that worked last, and cycles to the next one after a failure.
 struct URLRotation {
     private(set) var texts: [String]
     private var origins: [HTTPOrigin]

@@ -2,7 +2,7 @@
 // up. Whoever creates the cluster lists the common names in a file, one on each line, and removes the file when the cluster is
 // ready; no restart is needed. Connections from the host itself are always admitted.
 //
-// The file is read for each connection while it exists. Once it is gone, nobody looks for it again.
+// The file is read for each connection while it exists. Once it is gone, it is never checked again.
 
 import Crypto
 import Glibc

@@ -1,16 +1,16 @@
-// The server for a member's clients: the limits that the settings ask for, and the loops for their connections. Members and metrics have
-// servers of their own, on the member's loop.
+// Creates the server for client connections, with the configured limits and I/O threads. Peers and metrics have their own servers, on the
+// main thread.
 
 import Linux
 import Transport
 
 extension GRPCServer {
-    /// `report` is told when clients have to do with one loop.
+    /// `report` is called if the additional I/O threads cannot be started.
     convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
         self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
         let loops = LoopCount.chosen(configuration.loops, processors: LoopCount.processors)
         do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.loops > 0) } catch {
-            report("clients are served by the member's loop alone: \(error)")
+            report("failed to start I/O threads; serving clients on the main thread only: \(error)")
         }
     }
 }
@@ -27,7 +27,7 @@ extension GRPCServer.Limits {
         pingIntervalMin = UInt64(max(0, configuration.keepAlive.minimumInterval))
         if configuration.keepAlive.interval > 0 { keepaliveInterval = UInt64(configuration.keepAlive.interval) }
         if configuration.keepAlive.timeout > 0 { keepaliveTimeout = UInt64(configuration.keepAlive.timeout) }
-        // A living client reads its socket, however slow its user is.
+        // A live client keeps reading its socket, however slow the application is.
         writeTimeout = 300_000_000_000
     }
 }

@@ -1,5 +1,5 @@
-// --import-etcd-data converts etcd's data directory before it is opened. The conversion belongs to the tools (`covey util import`);
-// the program that contains both passes it to the server as a function.
+// --import-etcd-data converts etcd's data directory before it is opened. The converter belongs to the tools (`covey util import`), and the
+// executable passes it to the server as a function.
 
 import Compatibility
 import Formats
@@ -7,8 +7,8 @@ import Linux
 import StateMachine
 import Telemetry
 
-/// Converts a data directory when `isWanted`. Otherwise it only cleans up after a conversion that was interrupted. Returns nil, or
-/// why the server cannot start. Before anything changes it asks `objection` whether the server must not run on this data.
+/// Converts a data directory if `isWanted`, and otherwise only cleans up after an interrupted conversion. Returns nil, or why the server
+/// cannot start. Before changing anything it calls `objection`, which returns a reason if the server must not run on this data.
 package typealias DataTakeOver = (
     _ directory: String, _ wal: String?, _ isWanted: Bool, _ objection: (LogIdentity, Membership) -> String?,
     _ report: (String, [(String, String)]) -> Void
@@ -44,7 +44,7 @@ struct DataOfEtcd {
         return reason.map { ($0, isForGood) }
     }
 
-    /// The same objection that a start makes to our own data.
+    /// Applies the same checks as a start on Covey's own data.
     private func objection(_ identity: LogIdentity, _ members: Membership) -> String? {
         let own = (configuration.level ?? .newest).version
         if let cluster = members.version, cluster.release > own.release {

@@ -1,5 +1,5 @@
-// The gate SetMemberLocalAddr. Members accept a connection only from an address that its certificate names. A host with several
-// addresses connects from the one that the kernel prefers; with this gate, it connects from the one that it advertises.
+// The SetMemberLocalAddr feature gate. Members only accept a connection from an address listed in its certificate. A host with several
+// addresses normally connects from the one that the kernel prefers; with this feature gate, it connects from its advertised address.
 
 import Linux
 import Telemetry

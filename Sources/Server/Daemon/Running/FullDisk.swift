@@ -1,4 +1,4 @@
-// The store reports a write that a full disk cut short as an "Input/output error". People are told the real reason.
+// The store reports a write that a full disk cut short as "Input/output error". This adds the real cause to the message.
 
 import Glibc
 import Linux
@@ -8,7 +8,7 @@ enum FullDisk {
     /// The errors that a full disk can cause. Any other has its own cause, however little space is left.
     private static let symptoms = [ENOSPC, EDQUOT, EIO].map { unsafe String(cString: strerror($0)).lowercased() }
 
-    /// The reason why the server does not start, after what to do when a disk is full.
+    /// Prefixes `reason` with an explanation and a remedy if the data or WAL disk is full.
     static func explain(_ reason: String, _ configuration: ServerConfiguration) -> String {
         guard symptoms.contains(where: { reason.lowercased().contains($0) }) else { return reason }
         for place in [configuration.dataDirectory, configuration.walDirectory] where !place.isEmpty {

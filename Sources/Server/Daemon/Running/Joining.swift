@@ -1,5 +1,5 @@
-// Asks the other members before a new member writes anything. A new cluster must not exist already. An existing one must list this
-// member with exactly the URLs that --initial-cluster gives.
+// Validates the cluster with the other members before a new member writes anything. A new cluster must not exist already. An existing one
+// must list this member with exactly the URLs in --initial-cluster.
 
 import CLI
 import Compatibility
@@ -9,7 +9,7 @@ import Linux
 import Primitives
 import StateMachine
 
-/// What the other members said about the cluster.
+/// The cluster as reported by another member.
 struct RemoteCluster {
     var id: ClusterID
     var members: [MemberRecord]
@@ -99,8 +99,7 @@ final class Joining {
         join(until: Linux.Clock.monotonic() + Self.patience, done)
     }
 
-    /// A member that is behind does not know of this one yet. Each member is therefore asked, repeatedly, before the list is called
-    /// wrong: the one that confirmed the addition may not be the one that answers here.
+    /// A lagging member may not know of this one yet, so every member is queried repeatedly before a mismatch is reported.
     private func join(until end: UInt64, _ done: @escaping (Result<LogIdentity, Failure>) -> Void) {
         var misfit: Failure?
         var found: (RemoteCluster, MemberID)?

@@ -1,4 +1,4 @@
-// What the member needs to know of the server's configuration.
+// Derives the member's settings from the server's configuration.
 
 import CLI
 import Compatibility
@@ -33,7 +33,7 @@ extension ServerConfiguration {
         return settings
     }
 
-    /// Whose data the directory must have.
+    /// The member to which the data directory must belong.
     var dataOwner: DataOwner {
         var owner = DataOwner()
         owner.directory = dataDirectory

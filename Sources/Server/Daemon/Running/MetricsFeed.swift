@@ -22,12 +22,12 @@ final class MetricsFeed {
     private var isStream: [Bool] = []
     private lazy var writer = Worker(name: "metrics")
     private var pagesWaiting = 0
-    /// The number of clients by the authority that issued their certificates: those of the last day, and those connected now.
+    /// The number of clients by the CA that issued their certificates: those of the last day, and those connected now.
     var clientCertificates: () -> [String: (recent: Int, open: Int)] = { [:] }
     /// Records of the access log that were not written.
     var lostAccesses: () -> Int = { 0 }
     var omittedRefusals: () -> Int = { 0 }
-    /// Asked of the pages when somebody looks.
+    /// Reads the /health counters at scrape time.
     var healthChecks: () -> (successes: UInt64, failures: UInt64) = { (0, 0) }
 
     init(_ configuration: ServerConfiguration, _ api: ClientAPI, streams: Set<String>, _ logger: Logger) {
@@ -88,7 +88,7 @@ final class MetricsFeed {
         }
     }
 
-    /// Those with most written, and as many of those that grow fastest.
+    /// The number of prefixes exported with the most bytes written, and again with the fastest growth.
     private static let prefixesShown = 10
 
     private static let serverStreams: Set<String> = [
@@ -96,7 +96,8 @@ final class MetricsFeed {
         "/grpc.health.v1.Health/Watch",
     ]
 
-    /// Makes the page in Prometheus' text format. Its thousands of lines, and a look at the process, take milliseconds of another thread.
+    /// Renders the metrics in Prometheus text format. Formatting thousands of lines and reading the process statistics takes milliseconds,
+    /// so it runs on another thread.
     func page(showsKeys: Bool, _ done: @escaping (String) -> Void) {
         refresh()
         let metrics = metrics
@@ -108,7 +109,7 @@ final class MetricsFeed {
             }
             return String(decoding: metrics.registry.exposition(withoutLabel: showsKeys ? nil : OwnFamilies.keyLabel), as: UTF8.self)
         }
-        // Who asks faster than that pays with their own share of the turns, so that nothing piles up.
+        // If scrapes arrive faster than that, render inline. This uses the scraper's own time slice, and the queue stays bounded.
         guard pagesWaiting < MetricsFeed.pagesWaitingMax else { return done(write()) }
         pagesWaiting += 1
         writer.run(server.loop, write) { [weak self] text in

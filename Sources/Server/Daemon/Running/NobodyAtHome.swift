@@ -2,8 +2,7 @@ import Primitives
 import Raft
 import StateMachine
 
-/// Stands in for the member while a server asks the others who they are, or for a store. There is no member yet, so it answers "not
-/// ready".
+/// The peer handler while there is no member yet, during bootstrap or store repair. It responds with 503 "not ready".
 class NobodyAtHome: PeerTransportOwner {
     func received(_ message: Raft.Message) {}
     func receivedSnapshot(_ message: Raft.Message, _ database: ReceivedDatabase) {}

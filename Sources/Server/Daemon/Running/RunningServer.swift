@@ -74,7 +74,7 @@ final class RunningServer {
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
 
-    /// Messages of the member's parts that are logged as warnings. The parts themselves do not know their severity.
+    /// Messages that are logged as warnings although their components report them without a severity.
     private static let worrying: Set = [
         "lost leader", "raised alarm", "found hash mismatch", CorruptionCheck.mismatch, CorruptionCheck.skipped, "slow fdatasync",
         CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
@@ -82,7 +82,7 @@ final class RunningServer {
         "rejected connection on client endpoint", "rejected connection on peer endpoint",
     ]
 
-    /// Messages of the transport that are normal.
+    /// Transport messages that are informational. All others are warnings.
     private static let expected: Set = [
         "peer became active", "receiving database snapshot", "established TCP streaming connection with remote peer",
     ]
@@ -97,7 +97,7 @@ final class RunningServer {
 
     private func refuse(_ reason: String) -> Bool {
         let reason = FullDisk.explain(SystemWords.asGo(reason), configuration)
-        // Always in etcd's words, because scripts wait for them. The error says what is wrong.
+        // Always uses etcd's messages, because scripts wait for them. The error field has the cause.
         logger.warn("failed to start etcd", ["error": .text(reason)])
         logger.log(.fatal, "discovery failed", list: [("error", .text(reason))])
         ServiceReport.failed(reason)
@@ -107,7 +107,7 @@ final class RunningServer {
 
     private func fail(_ reason: String, exitCode code: Int32 = 1) {
         let reason = FullDisk.explain(reason, configuration)
-        logger.error("cannot go on", ["error": .text(reason)])
+        logger.error("stopping after a fatal error", ["error": .text(reason)])
         ServiceReport.failed(reason)
         exitCode = code
         shutDown()
@@ -133,7 +133,7 @@ final class RunningServer {
                 }
             }
             if let refusal = DataOfEtcd(configuration, configuration.dataOwner, logger).takeOver(by: takeOver) {
-                return refusal.isForGood ? refuse(forGood: refusal.reason, "the data is not taken over") : refuse(refusal.reason)
+                return refusal.isForGood ? refuse(forGood: refusal.reason, "cannot import the etcd data directory") : refuse(refusal.reason)
             }
             var logOptions = LogOptions()
             logOptions.bypassesCache = configuration.walDirectIO
@@ -149,14 +149,16 @@ final class RunningServer {
             if case .directory(.disk(let error)) = error, error.call == "mkdir" {
                 return refuse("cannot access data directory: \(error)")
             }
-            if case .directory(.newerFormat) = error { return refuse(forGood: "\(error)", "the data is of a newer release") }
-            if case .directory(.writtenByEtcd) = error { return refuse(forGood: "\(error)", "the data directory is etcd's") }
+            if case .directory(.newerFormat) = error {
+                return refuse(forGood: "\(error)", "the data directory was written by a newer release")
+            }
+            if case .directory(.writtenByEtcd) = error { return refuse(forGood: "\(error)", "the data directory was written by etcd") }
             return refuse("\(error)")
         } catch { return refuse("\(error)") }
         guard let directory else { return false }
         if let warning = directory.permissionWarning { logger.warn("\(warning)") }
         if !configuration.accessLog.output.isEmpty {
-            // Whoever wants to know who did what is not served without it.
+            // If an access log is configured, the server must not serve without it.
             do throws(SystemError) { accessLog = try AccessLog(configuration.accessLog, loop) } catch {
                 return refuse("cannot open the access log: \(error)")
             }
@@ -198,7 +200,7 @@ final class RunningServer {
                 "initial-cluster-token": .text(configuration.initialClusterToken),
                 "quota-backend-bytes": .unsigned(UInt64(configuration.quotaBytes ?? 0)),
                 "pre-vote": .bool(configuration.preVote),
-                // Whatever the flag says: of the second API's tree only the members are kept.
+                // Regardless of the flag, only the membership is kept of the v2 store.
                 "v2-deprecation": "write-only",
                 "auto-compaction-mode": .text(configuration.autoCompaction.mode.rawValue),
                 "auto-compaction-retention": .text(configuration.autoCompaction.retentionText),
@@ -217,7 +219,7 @@ final class RunningServer {
         let cluster: CLI.InitialCluster
         do throws(ConfigurationError) {
             cluster = try configuration.bootstrapCluster { url in
-                // The addresses without the port with which each one is shown.
+                // Strip the port from each resolved address.
                 (try? SocketAddress.resolve(host: url.host, port: url.port)).map { addresses in
                     addresses.map { String($0.description.dropLast("\(url.port)".count + 1)) }.sorted()
                 }
@@ -299,7 +301,7 @@ final class RunningServer {
     }
 
     private func created(_ failure: String?, _ create: @escaping () throws(BootError) -> Void) {
-        // This waits for the next turn, because the probe itself may have called this method.
+        // Deferred to the next loop iteration, because the probe itself may be the caller.
         loop.schedule(after: 0) { [weak self] in
             guard let self, !isStopping else { return }
             probe?.stop()
@@ -391,7 +393,7 @@ final class RunningServer {
         return true
     }
 
-    /// True when the store must be mended first. The member is opened afterwards.
+    /// True when the store must be repaired first. The member is opened afterwards.
     private func mendStore(_ directory: BootDirectory) throws(BootError) -> Bool {
         guard
             try storeCare.mend(

@@ -32,7 +32,7 @@ struct ServerTLS {
                     key: configuration.peerTLS.clientKeyFile.isEmpty ? peer.keyFile : configuration.peerTLS.clientKeyFile,
                     insecureSkipVerify: configuration.peerTLS.isEmpty && configuration.peerTLS.selfSigned)
                 dialling.applicationProtocols = []
-                // The members that may connect to us are also those that may answer us.
+                // The same allowlist applies to incoming and outgoing peer connections.
                 dialling.allowedCommonNames = peer.allowedCommonNames
                 dialling.allowedHosts = peer.allowedHosts
                 // Members found by DNS must prove that they belong to the domain, unless the cluster has its own CA.

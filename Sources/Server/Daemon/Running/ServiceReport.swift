@@ -1,4 +1,4 @@
-// Tells systemd that the server is alive, with one line about its state.
+// Notifies systemd of readiness, pings its watchdog, and keeps a one-line status up to date.
 
 import Linux
 import Primitives
@@ -16,7 +16,7 @@ final class ServiceReport {
         self.certificates = certificates
     }
 
-    /// Nil when systemd was told, or is not the supervisor.
+    /// Returns nil if systemd was notified or is not the supervisor.
     func ready() -> SystemError? {
         do throws(SystemError) { try manager.ready(status: line()) } catch { return error }
         if manager.isPresent { look() }
@@ -49,7 +49,7 @@ final class ServiceReport {
     private func line() -> String {
         let role = member.isLearner ? "learner" : member.isLeader ? "leader" : member.hasLeader ? "follower" : "NO LEADER"
         var parts = [role]
-        if member.isSilent { parts.append("DOES NOT VOTE: lost what it had acknowledged") }
+        if member.isSilent { parts.append("FENCED: lost acknowledged data and does not vote") }
         if let leader = member.state.membership[member.leader], !member.isLeader { parts.append("leader \(leader.name)") }
         parts.append("\(member.state.membership.voters.count) voters")
         parts.append("lag \(member.committed - min(member.committed, member.state.appliedIndex))")

@@ -1,5 +1,5 @@
-// What a server does about damage in its store: before the store is opened, while it is read, and in a look through all of it once a
-// day. See adr/0019.
+// Coordinates the store's integrity checks: examination and repair before it is opened, checksum failures on reads, and the daily scrub.
+// See adr/0019.
 
 import Formats
 import LMDB
@@ -8,7 +8,7 @@ import Primitives
 import Telemetry
 
 final class StoreCare {
-    /// How long a process must run before its store is beyond doubt.
+    /// After running this long, a crash is no longer attributed to store damage.
     private static let trialTime: UInt64 = 60_000_000_000
 
     private let loop: EventLoop
@@ -20,7 +20,7 @@ final class StoreCare {
     private var isOpen = false
     private var scrubbing: StoreScrubbing?
     private var saving: IndexSaving?
-    /// The program is to take its own place when the loop has ended.
+    /// Whether the process must re-execute itself after the loop has ended.
     private(set) var beginsAnew = false
 
     init(_ loop: EventLoop, _ logger: Logger) {
@@ -32,10 +32,10 @@ final class StoreCare {
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
 
-    // MARK: Before the member
+    // MARK: Before the member is opened
 
-    /// True when the store has to be mended. Afterwards `done` is called, with a reason when the member cannot be opened.
-    /// - Parameter transport: makes the connections of a member that is not there yet.
+    /// True when the store has to be repaired. Afterwards `done` is called, with a reason when the member cannot be opened.
+    /// - Parameter transport: creates the peer transport for the repair.
     func mend(
         _ directory: BootDirectory, transport: (LogIdentity, any PeerTransportOwner) -> PeerTransport,
         done: @escaping (_ refusal: String?) -> Void
@@ -47,7 +47,7 @@ final class StoreCare {
         mending = try StoreMending(
             directory, transport: transport, log: { [weak self] in self?.log(.warn, $0, $1) },
             done: { [weak self] outcome in
-                // This waits for the next turn, because the transport may have called.
+                // Deferred to the next loop iteration, because the transport may be the caller.
                 self?.loop.schedule(after: 0) { [weak self] in
                     if let self { done(ended(outcome, directory)) }
                 }
@@ -59,15 +59,15 @@ final class StoreCare {
     private func ended(_ outcome: StoreMending.Outcome, _ directory: BootDirectory) -> String? {
         mending = nil
         switch outcome {
-        case .mended(let by): log(.warn, "the store is whole again", [("by", by)])
+        case .mended(let by): log(.warn, "the store was repaired", [("by", by)])
         case .hopeless(let what): return "\(directory.storePath) is damaged: \(what)"
         }
         return nil
     }
 
-    // MARK: With the member
+    // MARK: While the member runs
 
-    /// Reads of the store report to it, from whatever thread. From here on, damage may also end the process before it can say a word.
+    /// Returns the handler to which store reads on any thread report damage. Also sets the marker that detects a crash caused by damage.
     func watch(_ directory: BootDirectory) throws(BootError) -> DamageWatch {
         try directory.beginTrial()
         isOpen = true
@@ -75,36 +75,36 @@ final class StoreCare {
         return DamageWatch { store.found($0) }
     }
 
-    /// Damage may be why an existing store cannot be opened or loaded. Unless this process has examined the store, the program starts
-    /// again to do so, and this call does not return.
+    /// Damage may be why an existing store cannot be opened or loaded. Unless this process has examined the store, it re-executes itself to
+    /// do so, and this call does not return.
     func restartIfUnexamined(after error: BootError) {
         switch error {
         case .store, .restore: break
         default: return
         }
         guard !wasInDoubt, let directory, LMDBStore.exists(directory.storePath) else { return }
-        log(.warn, "the store cannot be loaded; starting again to examine it", [("error", "\(error)")])
+        log(.warn, "the store cannot be loaded; restarting to examine it", [("error", "\(error)")])
         logger.finish()
         DamagedStore.beginAnew()
     }
 
-    /// Called when the member serves. `stop`: hands over and ends the loop.
+    /// Called when the member starts serving. `stop` transfers leadership and ends the loop.
     func begin(_ member: ReplicaServer, scrubInterval: UInt64, stop: @escaping () -> Void) {
         loop.schedule(after: Self.trialTime) { [weak self] in self?.end() }
         saving = IndexSaving(member) { [weak self] in self?.log(.info, $0, $1) }
         guard scrubInterval > 0 else { return }
         scrubbing = StoreScrubbing(member, every: scrubInterval, { [weak self] in self?.log(.info, $0, $1) }) { [weak self] damage in
             guard let self, let directory else { return }
-            // Nobody has read it yet, so that the others can take over in peace.
+            // No client has read the damaged data, so the member can stop gracefully.
             DamagedStore(directory.directory, logger).note(damage)
             beginsAnew = true
             stop()
         }
     }
 
-    /// The process has shown that it can live with the store.
+    /// Removes the crash marker: the process has run long enough, or is stopping cleanly.
     func end() {
-        // If the file stays, the store is looked through once more.
+        // If the marker stays, the next start examines the store once more.
         if isOpen { try? directory?.endTrial() }
     }
 }

@@ -1,11 +1,11 @@
-// Looks through a store before a member opens it, when there is reason to doubt it, and mends it with the help of other members:
+// Examines a suspect store before the member opens it, and repairs it from other members:
 //
-//     doubt      the last process noted damage, or ended within its first minute
-//     revisions  are fetched one by one, and written over the damaged ones
-//     the rest   takes a whole store, which another member sends as it sends snapshots
+//     suspect store       the last process recorded damage, or exited within its first minute
+//     damaged revisions   are fetched one by one and overwritten
+//     other damage        requires a whole store, which a peer sends as a snapshot
 //
-// Until the store is repaired the member is not opened, so it does not serve, apply, lead, send its store or report hashes. It only
-// hands out its intact revisions, and keeps asking the other members. Only `covey util accept-damage` accepts damage.
+// Until the store is repaired the member is not opened, so it does not serve, apply, lead, send its store or report hashes. It only serves
+// its intact revisions to peers, and keeps retrying the repair. Only `covey util accept-damage` accepts damage.
 
 import Formats
 import LMDB
@@ -19,11 +19,11 @@ import WAL
 final class StoreMending: NobodyAtHome {
     enum Outcome {
         case mended(by: String)
-        /// There is no other Covey member to ask.
+        /// No other Covey member can repair the store.
         case hopeless(String)
     }
 
-    /// How long a member may take to begin with its store.
+    /// How long a peer may take to start sending its store.
     private static let patience: UInt64 = 10_000_000_000
     private static let pause: UInt64 = 2_000_000_000
 
@@ -37,12 +37,12 @@ final class StoreMending: NobodyAtHome {
     private var lists: [Bytes] = []
     private var asked = 0
     private var isOver = false
-    /// What was logged of other members. They are asked again and again.
+    /// Messages already logged, so that retries do not repeat them.
     private var told: Set<String> = []
-    /// Some members did not answer, so that it is worth to ask again.
+    /// Some peers were unavailable, so a retry may succeed.
     private var isIncomplete = false
 
-    /// Nil when the store need not be mended. `transport` makes one for this member's identity.
+    /// Nil when the store need not be repaired. `transport` makes one for this member's identity.
     init?(
         _ directory: BootDirectory, transport: (LogIdentity, any PeerTransportOwner) -> PeerTransport,
         log: @escaping (String, [(String, String)]) -> Void, done: @escaping (Outcome) -> Void
@@ -51,7 +51,7 @@ final class StoreMending: NobodyAtHome {
         let systemd = ServiceManager()
         findings = try directory.examineStore { try? systemd.watchdog() }
         guard !findings.isGood else {
-            if let noted = directory.notedDamage { log("the damage that was noted is not there any more", [("what", noted)]) }
+            if let noted = directory.notedDamage { log("the previously recorded store damage is no longer present", [("what", noted)]) }
             try directory.endDoubt()
             return nil
         }
@@ -101,17 +101,17 @@ final class StoreMending: NobodyAtHome {
 
     // MARK: Revisions
 
-    /// Asks one member after the other for the next damaged place.
+    /// Requests the next damaged revision range from one peer after another.
     private func askForRevisions() {
         guard findings.rest == nil else { return askForStore() }
         guard lists.count < findings.revisions.count else {
             do throws(BootError) { try directory.mend(with: lists) } catch {
-                log("the store cannot be mended", [("error", "\(error)")])
+                log("failed to repair the store from fetched revisions", [("error", "\(error)")])
                 return askForStore()
             }
             return finish(.mended(by: "revisions of other members"))
         }
-        // What one member has lacked, another one may have. If nobody has it, a whole store may be newer.
+        // If no peer has these revisions, a whole store, which may be newer, can still repair the damage.
         guard asked < others.count else { return askForStore() }
         let gap = findings.revisions[lists.count], other = others[asked]
         let body = Hexadecimal.encode(gap.range.from) + " " + Hexadecimal.encode(gap.range.to)
@@ -136,14 +136,16 @@ final class StoreMending: NobodyAtHome {
         let problem: String
         switch result {
         case .success(let answer):
-            // Members of etcd do not know the page, and never will.
+            // etcd members do not have this endpoint, so retrying them is pointless.
             if answer.status != 404 { isIncomplete = true }
-            problem = "it answers \(answer.status) \(answer.text)"
+            problem = "status \(answer.status) \(answer.text)"
         case .failure(let failure):
             isIncomplete = true
             problem = "\(failure)"
         }
-        if told.insert(other.name + problem).inserted { log("a member cannot help", [("member", other.name), ("error", problem)]) }
+        if told.insert(other.name + problem).inserted {
+            log("a peer cannot repair the store", [("member", other.name), ("error", problem)])
+        }
     }
 
     // MARK: A whole store
@@ -166,7 +168,7 @@ final class StoreMending: NobodyAtHome {
         }
     }
 
-    /// The store comes by itself. While it comes, it may take its time.
+    /// Waits for the peer to send its store. The timeout does not apply while a transfer is in progress.
     private func wait(from began: UInt64) {
         transport.loop.schedule(after: Self.pause / 4) { [weak self] in
             guard let self, !isOver else { return }
@@ -192,11 +194,11 @@ final class StoreMending: NobodyAtHome {
 
     override func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
         guard !isOver, let snapshot = message.snapshot, snapshot.metadata.index >= place.index, case .store(let folder) = database else {
-            return log("a store was not used", [("from", "\(message.from)"), ("path", database.path)])
+            return log("ignored a received store", [("from", "\(message.from)"), ("path", database.path)])
         }
         do throws(BootError) { try directory.take(snapshot, folder) } catch {
-            // `wait` goes on to the next member.
-            return log("the received store cannot take the place of the damaged one", [("error", "\(error)")])
+            // `wait` continues to the next member.
+            return log("failed to replace the damaged store with the received one", [("error", "\(error)")])
         }
         finish(.mended(by: "the store of member \(others.first { $0.id == message.from }?.name ?? "\(message.from)")"))
     }

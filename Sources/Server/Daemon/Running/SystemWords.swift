@@ -15,7 +15,7 @@ enum SystemWords {
 }
 
 extension SystemError {
-    /// A listener that cannot be had, as scripts look for it: `listen tcp 127.0.0.1:2379: bind: address already in use`.
+    /// A listen error in etcd's format, which scripts match: `listen tcp 127.0.0.1:2379: bind: address already in use`.
     var inWordsOfEtcd: String {
         guard call == "listen" else { return description }
         let network = subject.hasPrefix("/") || !subject.contains(":") ? "unix" : "tcp"

@@ -1,4 +1,4 @@
-// Puts traces around calls, whichever way they came.
+// Starts trace spans for calls over gRPC and through the JSON gateway.
 
 import GRPC
 import Linux
@@ -10,7 +10,7 @@ extension ClientAPI {
         traced(tracer?.begin(method, context, at: member.loop.now), method, message, .call(context.call))
     }
 
-    /// Of a call through the JSON gateway.
+    /// Traces a unary call through the JSON gateway.
     func traced(_ method: String, _ caller: Caller, _ message: RawSpan, _ reply: Reply) -> Reply {
         traced(begin(method, caller), method, message, reply)
     }
@@ -31,7 +31,7 @@ extension ClientAPI {
         return traced
     }
 
-    /// Of a stream through the JSON gateway; nil when it is not traced.
+    /// Traces a stream through the JSON gateway. Returns nil if it is not sampled.
     func traced(_ stream: any ServiceStream, _ method: String, _ caller: Caller) -> TracedStream? {
         guard let tracer, let span = begin(method, caller) else { return nil }
         return TracedStream(stream, method, tracer, span)

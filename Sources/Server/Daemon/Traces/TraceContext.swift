@@ -18,7 +18,7 @@ struct TraceContext: Equatable {
         let dash = UInt8(ascii: "-")
         guard header.count >= 55, header[2] == dash, header[35] == dash, header[52] == dash,
             let version = Self.number(header[0..<2]), version != 0xff,
-            // Later versions may add something.
+            // Later versions may append fields.
             header.count == 55 || version != 0 && header[55] == dash,
             let high = Self.number(header[3..<19]), let low = Self.number(header[19..<35]), high | low != 0,
             let span = Self.number(header[36..<52]), span != 0, let flags = Self.number(header[53..<55])

@@ -1,5 +1,5 @@
-// Sends spans to a collector, over gRPC in OpenTelemetry's protocol. They go in batches, on the member's own loop. While the collector
-// does not answer they wait, and of too many the oldest are dropped: nobody else waits for a collector.
+// Sends spans to an OpenTelemetry collector over OTLP/gRPC, in batches, on the main loop. While the collector is unavailable, spans are
+// queued and the oldest are dropped on overflow, so that no request ever waits for the collector.
 
 import CLI
 import Compatibility
@@ -17,7 +17,7 @@ final class TraceExporter {
 
     private let loop: EventLoop
     private let pool: ConnectionPool
-    /// Who sends them, encoded.
+    /// The encoded resource attributes, which identify this server.
     private let resource: Bytes
     private let report: (String, [(String, String)]) -> Void
     private var waiting: [Bytes] = []
@@ -25,10 +25,10 @@ final class TraceExporter {
     private var isSending = false
     private var hasFailed = false
     private var lastID: UInt64 = 0
-    /// The spans that no collector got.
+    /// The number of dropped spans.
     private(set) var lostCount = 0
 
-    /// `report` is told when the collector cannot be reached, and when it can again.
+    /// `report` is called when the collector becomes unreachable, and when it recovers.
     init(
         to address: String, as resource: TraceAttributes, _ loop: EventLoop, report: @escaping (String, [(String, String)]) -> Void
     ) {
@@ -52,7 +52,7 @@ final class TraceExporter {
         if timer == nil { timer = loop.schedule(after: Self.interval) { [weak self] in self?.send() } }
     }
 
-    /// Sends what there is, without waiting for more.
+    /// Sends the queued spans without waiting for a full batch.
     func send() {
         if let timer { loop.cancel(timer) }
         timer = nil
@@ -70,7 +70,7 @@ final class TraceExporter {
     private func sent(_ batch: [Bytes], _ status: GRPCStatus) {
         isSending = false
         if status.isOK {
-            if hasFailed { report("the collector takes traces again", [("lost-spans", "\(lostCount)")]) }
+            if hasFailed { report("trace export has recovered", [("lost-spans", "\(lostCount)")]) }
             hasFailed = false
             return waiting.count >= Self.batchMax ? send() : wait()
         }
@@ -79,7 +79,7 @@ final class TraceExporter {
         } else {
             lostCount += batch.count
         }
-        if !hasFailed { report("the collector does not take traces; they wait", [("error", status.message)]) }
+        if !hasFailed { report("failed to export traces; queueing spans", [("error", status.message)]) }
         hasFailed = true
         wait()
     }

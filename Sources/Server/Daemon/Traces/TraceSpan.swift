@@ -1,5 +1,5 @@
-// A piece of work in a trace, and how OpenTelemetry's protocol (OTLP) writes it. Only these few messages of it are used, so they are
-// written by hand; the numbers are those of its `Span`, `KeyValue` and `AnyValue`.
+// A trace span and its OTLP encoding. Only a few OTLP messages are needed, so they are encoded by hand; the field numbers are those of
+// `Span`, `KeyValue` and `AnyValue`.
 
 import GRPC
 import Primitives
@@ -20,7 +20,7 @@ struct TraceSpan {
 
     let trace: TraceID
     let id: UInt64
-    /// The span of which this is a part; 0: none.
+    /// The parent span's ID; 0 for none.
     let parent: UInt64
     var isParentElsewhere = false
     var name: String
@@ -52,7 +52,7 @@ struct TraceSpan {
             status.appendWire(3, 2 as UInt64)
             bytes.appendMessage(15, status)
         }
-        // Recorded, and whether the parent is another program's, which the second bit says is known.
+        // Span flags: sampled (0x1), "is remote" is known (0x100), and the parent is remote (0x200).
         bytes.appendVarint(16 << 3 | 5)
         bytes.appendLittleEndian(0x101 | (isParentElsewhere ? 0x200 : 0) as UInt32)
         return bytes
@@ -60,7 +60,7 @@ struct TraceSpan {
 }
 
 extension Bytes {
-    /// Of a long key only the beginning is told.
+    /// Longer keys are truncated.
     private static let valueBytesMax = 256
 
     mutating func appendAttributes(_ field: UInt32, _ attributes: TraceAttributes) {
@@ -85,7 +85,7 @@ extension Bytes {
         }
     }
 
-    /// An empty one is left out unless it is required, as it is where its being there says which kind of value it is.
+    /// Omits an empty string unless `isRequired`, as in a `oneof`, where the field's presence selects the type.
     mutating func appendText(_ field: UInt32, _ text: String, isRequired: Bool = false) {
         if !text.isEmpty || isRequired { appendMessage(field, Bytes(text.utf8)) }
     }

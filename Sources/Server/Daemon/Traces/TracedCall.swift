@@ -1,5 +1,5 @@
-// A unary call that is traced. Its span has one for the work, and that one has the parts the answer waited for: on a change the turn
-// it was asked in, this member's disk, the majority of the others, and applying; on a read the agreement of the others.
+// A traced unary call. Its span has a child for the operation, whose children are the phases that the response waited for. For a write
+// these are queueing, the local WAL sync, the quorum and applying; for a read, the ReadIndex round.
 
 import GRPC
 import Linux
@@ -58,7 +58,7 @@ final class TracedCall: ToldCall {
 }
 
 extension TraceSpan {
-    /// How the call ended.
+    /// Records the call's final status.
     mutating func note(_ status: GRPCStatus) {
         attributes.append(("rpc.response.status_code", .text(status.codeInTraces)))
         if status.isFaultOfServer { failure = status.message }

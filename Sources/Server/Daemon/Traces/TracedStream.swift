@@ -1,4 +1,4 @@
-// A streaming call that is traced, from its first message to its end. What the client asks for on the way has spans of its own.
+// A traced streaming call, from its first message to its end. Each request on the stream gets a child span.
 
 import GRPC
 import Linux
@@ -25,7 +25,7 @@ final class TracedStream: StreamHandler, ServiceStream {
         tracer.finish(span)
     }
 
-    /// The server has ended it.
+    /// Records the status with which the server ended the stream.
     func ended(_ status: GRPCStatus) { self.status = status }
 
     func message(_ message: RawSpan) {

@@ -1,4 +1,4 @@
-// What a call asks for, as etcd 3.7 names it in traces. Values are never told.
+// The span name and attributes of a request, as in etcd 3.7. Values are never included.
 
 import Primitives
 import Protobuf
@@ -6,7 +6,7 @@ import Protobuf
 struct TracedWork {
     var name: String
     var attributes: TraceAttributes
-    /// A read that waits until the other members agree.
+    /// Whether the request is a linearizable read.
     var asksOthers = false
 
     /// Nil for calls that have no name of their own, and for messages that cannot be read.

@@ -1,5 +1,5 @@
-// Decides which calls are traced, and gives out spans. As with etcd a caller who records a trace decides for this server, too; of all
-// other calls so many of a million are chosen.
+// Samples calls and creates their spans. As in etcd, a caller's trace context decides whether its call is sampled. Other calls are sampled
+// at the configured rate per million.
 
 import Linux
 import Primitives
@@ -15,7 +15,7 @@ package final class Tracer {
         package init() {}
     }
 
-    /// The header that a server has to keep to follow its callers.
+    /// The request header that carries the caller's trace context.
     static let header = "traceparent"
 
     let exporter: TraceExporter

@@ -1,17 +1,15 @@
-// The members of a new cluster find each other in a registry that all of them know: another cluster (`TokenRegistry`,
-// --discovery-token) or a discovery service with the v2 keys API (`KeysRegistry`, --discovery). The registry holds the size of the
-// cluster, and each member adds itself. This file has the part common to both: the first members to register, up to that size, form
-// the cluster.
+// v3 discovery: the members of a new cluster find each other through a registry in another etcd cluster (`TokenRegistry`). The registry
+// holds the cluster size, and each member adds itself. The first members to register, up to that size, form the cluster.
 //
-//     look -> register -> look -> wait, look, wait, look ... -> `a=http://10.0.0.1:2380,b=http://10.0.0.2:2380`
+//     read -> register -> read -> wait, read, wait, read ... -> `a=http://10.0.0.1:2380,b=http://10.0.0.2:2380`
 //
-// When the registry does not answer, the request is repeated after ever longer pauses. Only an answer is final.
+// While the registry is unreachable, requests are retried with exponential backoff. Only a `ClusterDiscovery.Failure` is final.
 
 import CLI
 import Linux
 import Primitives
 
-/// A registry. An error other than `ClusterDiscovery.Failure` means that it gave no answer.
+/// A registry. An error other than `ClusterDiscovery.Failure` means that it gave no response.
 protocol DiscoveryRegistry: Sendable {
     /// Whether a member that is already in the list keeps its place. It must have restarted before the others arrived. Otherwise it
     /// is refused.
@@ -19,7 +17,7 @@ protocol DiscoveryRegistry: Sendable {
 
     func look() async throws -> ClusterDiscovery.Seen
     func register() async throws
-    /// Returns when there may be news since `seen`.
+    /// Returns when the registry may have changed since `seen`.
     func change(after seen: ClusterDiscovery.Seen) async throws
 }
 
@@ -76,7 +74,7 @@ final class ClusterDiscovery: Sendable {
         }
     }
 
-    /// Logs what happened. `isProblem`: somebody should look at it.
+    /// Logs an event, as a warning if `isProblem`.
     typealias Report = @Sendable (_ message: String, _ fields: [(String, String)], _ isProblem: Bool) -> Void
 
     static let membersMax = 1_000
@@ -174,7 +172,7 @@ final class ClusterDiscovery: Sendable {
         }
     }
 
-    /// Repeats a question until there is an answer.
+    /// Retries a request with exponential backoff until the registry responds.
     private func persistently<Answer: Sendable>(
         _ what: String, _ body: @Sendable () async throws -> Answer
     ) async throws(Failure) -> Answer {
