@@ -315,7 +315,7 @@ def shapes(stage, first=0):
 # Some members have one loop and others more, so that both ways of reading are judged in every run.
 FLAGS = {
     "covey": ["--snapshot-count", "500", "--snapshot-catchup-entries", "100"],
-    ("covey", 1): ["--loops", "2"], ("covey", 3): ["--loops", "3"]}
+    ("covey", 1): ["--io-threads", "2"], ("covey", 3): ["--io-threads", "3"]}
 # Megabytes: as little as the clients' own history leaves room in.
 QUOTA = 16
 # Rounds with one cluster before the next shape's turn, in a long run; a short one changes with each.

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Tests the reads that further loops answer without the member's thread (`--loops`): they are never older than what was acknowledged,
+"""Tests the reads that further loops answer without the member's thread (`--io-threads`): they are never older than what was acknowledged,
 and nobody reads there what the member would refuse.
 
     loops.py [--seed S] [NAME...]
@@ -15,7 +15,7 @@ import threading
 
 from cluster import CLIENT_PORT, expect, scenario_main, until
 
-LOOPS = {"covey": ["--loops", "3"]}
+LOOPS = {"covey": ["--io-threads", "3"]}
 DENIED = "PERMISSION_DENIED etcdserver: permission denied"
 
 

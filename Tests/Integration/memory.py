@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs a steady mixed load on three members with --loops 3, restarts two of them again and again, and checks that the memory of
+"""Runs a steady mixed load on three members with --io-threads 3, restarts two of them again and again, and checks that the memory of
 the third stays flat. It takes an hour by default, so it is not part of `make test`.
 
     memory.py [--seconds N] [--seed S]
@@ -81,7 +81,7 @@ def maintain(c, number):
 
 
 def memory_stays_flat(stage):
-    c = stage.cluster(3, flags={"covey": ["--loops", "3"]})
+    c = stage.cluster(3, flags={"covey": ["--io-threads", "3"]})
     done, counts = threading.Event(), [0, 0, 0]
 
     def client(number):

@@ -79,7 +79,7 @@ def copied(node):
 
 def old_copy(stage):
     """Two of three have what was acknowledged; one of them forgets, the other is away. The third must not win with the first."""
-    c = stage.cluster(3, flags={"covey": ["--promise-file", "promises"]})
+    c = stage.cluster(3, flags={"covey": ["--ack-watermark-file", "promises"]})
     leader = c.leader()
     old, behind = [n for n in c if n is not leader]
     copy = copied(old)
@@ -138,7 +138,7 @@ def old_copy_under_a_leader(stage, kind=None):
 
 def old_copy_of_an_only_voter(stage):
     """Nobody else has the rest: it says so, and what to type to go on without it."""
-    c = stage.cluster(1, flags={"covey": ["--promise-file", "promises"]})
+    c = stage.cluster(1, flags={"covey": ["--ack-watermark-file", "promises"]})
     node = c[1]
     copy = copied(node)
     c.ready()

@@ -167,7 +167,7 @@ def deletions(measure, node, keys):
 
 def everything(stage, loops):
     keys = 10_000 * (stage.programs.seconds or 10)
-    node = stage.cluster(1, flags={"covey": ["--loops", str(loops)]})[1]
+    node = stage.cluster(1, flags={"covey": ["--io-threads", str(loops)]})[1]
     measure = Meter(node, keys)
     fill(node, keys)
     try:

@@ -59,7 +59,7 @@ struct AgentFolders: Sendable, Equatable {
     func backups(_ cluster: String) -> String { "\(root)/var/lib/covey-backup/\(cluster)" }
 
     /// For members that run as child processes. Under systemd the unit creates this folder.
-    func promises(_ cluster: String) -> String { "\(root)/var/lib/covey-promises/\(cluster)" }
+    func promises(_ cluster: String) -> String { "\(root)/var/lib/covey-watermarks/\(cluster)" }
 
     /// kubeadm's.
     var kubernetes: String { root + "/etc/kubernetes" }

@@ -235,7 +235,7 @@ extension Inventory {
         let all = [
             ("spec.tls.minVersion", "has no effect before etcd 3.6"), ("spec.log.format", "has no effect before etcd 3.6"),
             ("spec.server.accessLog", "has no effect: etcd has no such log"),
-            ("spec.tuning.loops", "has no effect: etcd has no flag for it"),
+            ("spec.tuning.ioThreads", "has no effect: etcd has no flag for it"),
         ]
         return all.filter { isGiven($0.0) }.map { warning($0.0, $0.1, "leave it out, or use engine covey") }
     }

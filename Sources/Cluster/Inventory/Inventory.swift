@@ -247,7 +247,7 @@ extension Inventory {
         transactionOperationsMax = spec.integer("tuning.transactionMax")
         corruptionCheck = spec.integer("tuning.corruptionCheck")
         watchProgress = spec.integerIfAny("tuning.watchProgress")
-        loops = spec.integerIfAny("tuning.loops")
+        loops = spec.integerIfAny("tuning.ioThreads")
         memoryMinBytes = spec.integer("limits.memoryMin")
         memoryMaxBytes = spec.integerIfAny("limits.memoryMax")
         openFilesMax = spec.integer("limits.openFiles")

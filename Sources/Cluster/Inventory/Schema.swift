@@ -191,8 +191,8 @@ package enum Schema {
             "transactionMax", .integer(1...10_000), default: "128", becomes: "--max-txn-ops",
             "Most operations in one transaction."),
         Setting(
-            "loops", .integer(1...64), becomes: "--loops",
-            "Threads for connections: the server's own, and others for clients. If it is left out, the server decides."),
+            "ioThreads", .integer(1...64), becomes: "--io-threads",
+            "Number of I/O threads, including the main thread. If it is left out, the server decides."),
         Setting(
             "watchProgress", .duration(100 * GoDuration.millisecond...3_600 * GoDuration.second),
             becomes: "--watch-progress-notify-interval",

@@ -145,7 +145,7 @@ enum UtilCommandTree {
         "inspect", "<data directory>", "Shows how much of its cluster's data a member has, even while its server runs",
         options: [
             Option("wal-dir", .text, "Path to the WAL directory, when it is not in the data directory"),
-            Option("promise-file", .text, "The server's --promise-file: finds data that was restored from an older copy"),
+            Option("ack-watermark-file", .text, "The server's --ack-watermark-file: finds data that was restored from an older copy"),
         ])
 
     private static let get = Command(

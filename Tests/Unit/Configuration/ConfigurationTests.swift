@@ -56,7 +56,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
 
     @Test(arguments: [(0, 1, 1), (0, 2, 1), (0, 4, 2), (0, 64, 3), (1, 64, 1), (2, 1, 2), (64, 2, 64)] as [(UInt64, Int, Int)])
     func `the I/O thread count follows the flag or the processor count`(_ wanted: UInt64, processors: Int, _ loops: Int) throws {
-        let it = try #require(configuration(["--loops", "\(wanted)"]))
+        let it = try #require(configuration(["--io-threads", "\(wanted)"]))
         #expect(LoopCount.chosen(it.loops, processors: processors) == loops)
     }
 
@@ -96,7 +96,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
             "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\" or \"discovery-srv\""
         ),
         (["--heartbeat-interval", "0"], "--heartbeat-interval must be >0 (set to 0ms)"),
-        (["--loops", "65"], "--loops must be at most 64 (set to 65); 0 leaves the choice to the server"),
+        (["--io-threads", "65"], "--io-threads must be at most 64 (set to 65); 0 leaves the choice to the server"),
         (["--election-timeout", "0"], "--election-timeout must be >0 (set to 0ms)"),
         (
             ["--election-timeout", "60000"],

@@ -91,7 +91,7 @@ import Testing
         arguments: ["3.5", "3.4"])
     func `upstream knows every flag that is rendered for it`(_ version: String) throws {
         let program = try #require(version == "3.5" ? RealTools.etcd35.map { $0 + "/etcd" } : RealTools.etcd34Server)
-        let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, loops: 2}\n  storage: {walDir: /srv/wal}\n"
+        let more = "  tuning: {corruptionCheck: 1h, watchProgress: 5s, ioThreads: 2}\n  storage: {walDir: /srv/wal}\n"
         let inventory = try upstream(more).inventory
         let settings = ServerSettings(inventory, inventory.hosts[0], identity(inventory), HostFiles.folders(inventory))
         // It reads all words before it tells its version.
@@ -109,8 +109,8 @@ import Testing
         }
         #expect(try file("  tuning: {watchProgress: 5s}\n").contains("\nwatch-progress-notify-interval: 5000000000\n"))
         #expect(try !file("").contains("progress"))
-        #expect(try file("  tuning: {loops: 4}\n").contains("\nloops: 4\n"))
-        #expect(try !file("").contains("loops"))
+        #expect(try file("  tuning: {ioThreads: 4}\n").contains("\nio-threads: 4\n"))
+        #expect(try !file("").contains("io-threads"))
     }
 
     @Test func `an access log is kept where the inventory wants one`() throws {
@@ -150,7 +150,7 @@ import Testing
         #expect(early.contains("experimental-watch-progress-notify-interval: 5000000000\n") && !early.contains("feature-gates"))
         #expect(late.contains("\nwatch-progress-notify-interval: 5000000000\n") && !late.contains("experimental"))
         #expect(late.contains("feature-gates: \"InitialCorruptCheck=true\"") && late.contains("tls-min-version: \"TLS1.2\""))
-        #expect(!late.contains("promise-file") && !late.contains("expected-"), "those are Covey's")
+        #expect(!late.contains("ack-watermark-file") && !late.contains("expected-"), "those are Covey's")
     }
 
     @Test(arguments: [("none", "managed"), ("managed", "none"), ("none", "none")])

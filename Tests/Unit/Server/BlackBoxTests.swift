@@ -96,7 +96,7 @@ struct BlackBoxTests {
     @Test(.enabled(if: RealTools.required(RealTools.python)))
     func `clients that others wrote work`() throws {
         // With their connections on a loop of their own. The other scripts use what the machine gets by default.
-        try run("clients.py", ["--server", Self.server + " --loops 2"])
+        try run("clients.py", ["--server", Self.server + " --io-threads 2"])
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.python)))

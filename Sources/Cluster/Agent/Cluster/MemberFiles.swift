@@ -41,7 +41,7 @@ struct MemberFiles: ClusterPart {
         let places = MemberFolders(
             data: folders.data(inventory.name, inventory), wal: inventory.walDirectory.map { folders.root + $0 },
             tls: folders.tls(inventory.name), admission: hosted.admission.file(inventory, folders.admission),
-            revocations: folders.configuration(inventory.name), promises: folders.promises(inventory.name) + "/promises",
+            revocations: folders.configuration(inventory.name), promises: folders.promises(inventory.name) + "/watermark",
             accessLog: folders.promises(inventory.name) + "/access.log")
         var settings = ServerSettings(inventory, me, identity(ledger), places, names: names)
         settings.own = own

@@ -40,7 +40,7 @@ struct DataPlaces: Sendable {
         data = folders.data(cluster, inventory)
         wal = inventory?.walDirectory.map { folders.root + $0 }
         isEtcds = inventory?.engine.program != nil
-        promises = isUnit ? folders.root + HostFiles.promises(cluster) : folders.promises(cluster) + "/promises"
+        promises = isUnit ? folders.root + HostFiles.promises(cluster) : folders.promises(cluster) + "/watermark"
         tool = DataTool(program: program, isUnit: isUnit)
     }
 
@@ -58,7 +58,7 @@ struct DataPlaces: Sendable {
 
     func inspect() -> Result<Remains, GRPCStatus> {
         guard KeyFile.exists(member), KeyFile.exists(log) else { return .failure(GRPCStatus(.notFound, "its data is gone")) }
-        let words = ["inspect", data, "-w", "json", "--promise-file", promises] + (wal.map { ["--wal-dir", $0] } ?? [])
+        let words = ["inspect", data, "-w", "json", "--ack-watermark-file", promises] + (wal.map { ["--wal-dir", $0] } ?? [])
         let answer = tool.run(words, writing: folders)
         guard answer.isGood else { return .failure(GRPCStatus(.dataLoss, answer.complaint)) }
         guard let json = try? JSONValue(parsing: answer.output), let remains = Remains(json) else {

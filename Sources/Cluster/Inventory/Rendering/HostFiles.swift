@@ -26,7 +26,7 @@ package enum HostFiles {
     package static func accessLog(_ cluster: String) -> String { "/var/log/covey/\(cluster)/access.log" }
 
     /// In a folder of the unit's own, beside all data: whoever puts back an old copy of that does not put back this.
-    package static func promises(_ cluster: String) -> String { "/var/lib/covey-promises/\(cluster)/promises" }
+    package static func promises(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
 
     /// `program`: the link to the program, on hosts with version slots. `admission`: the list of clients that are admitted while
     /// the cluster is being made. `own`: settings of this host alone.

@@ -133,7 +133,7 @@ package struct ServerSettings: Sendable, Equatable {
         set("name", host.name)
         set("data-dir", folders.data)
         if let wal = folders.wal { set("wal-dir", wal) }
-        if let file = folders.promises { set("promise-file", file) }
+        if let file = folders.promises { set("ack-watermark-file", file) }
         if !identity.clusterID.isEmpty { set("expected-cluster-id", identity.clusterID) }
         if !identity.memberID.isEmpty { set("expected-member-id", identity.memberID) }
         set("listen-client-urls", "\(host.clientsUseTLS ? "https" : "http")://\(listen):\(host.clientPort)")
@@ -170,8 +170,9 @@ package struct ServerSettings: Sendable, Equatable {
             switch entry.flag {
             // etcd's configuration file has no setting for lists of revoked certificates, and flags are ignored when there is a
             // file.
-            case "client-admission-file", "client-crl-file", "peer-crl-file", "expected-cluster-id", "expected-member-id", "promise-file",
-                "loops":
+            case "client-admission-file", "client-crl-file", "peer-crl-file", "expected-cluster-id", "expected-member-id",
+                "ack-watermark-file",
+                "io-threads":
                 nil
             case _ where names == .settled: entry
             case "tls-min-version", "log-format": nil
@@ -209,7 +210,7 @@ package struct ServerSettings: Sendable, Equatable {
             set("auto-compaction-mode", "revision")
             set("auto-compaction-retention", String(count))
         }
-        if let loops = inventory.loops { set("loops", loops) }
+        if let loops = inventory.loops { set("io-threads", loops) }
         if let interval = inventory.watchProgress {
             entries.append(Entry(flag: "watch-progress-notify-interval", value: .duration(interval)))
         }

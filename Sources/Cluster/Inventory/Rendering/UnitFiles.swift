@@ -35,8 +35,8 @@ package enum UnitFiles {
         User=covey
         Group=covey
         Slice=covey.slice
-        # In the second folder the member notes what it has acknowledged: see --promise-file.
-        StateDirectory=covey/%i covey-promises/%i
+        # In the second folder the member notes what it has acknowledged: see --ack-watermark-file.
+        StateDirectory=covey/%i covey-watermarks/%i
         StateDirectoryMode=0700
         # For the access log, if the inventory wants one.
         LogsDirectory=covey/%i

@@ -30,7 +30,7 @@ extension ServerConfiguration {
             throw ConfigurationError("distributed tracing sampling rate must be between 0 and 1000000 (set to \(rate))")
         }
         guard loops <= UInt64(LoopCount.most) else {
-            throw ConfigurationError("--loops must be at most \(LoopCount.most) (set to \(loops)); 0 leaves the choice to the server")
+            throw ConfigurationError("--io-threads must be at most \(LoopCount.most) (set to \(loops)); 0 leaves the choice to the server")
         }
     }
 

@@ -53,10 +53,10 @@ extension ServerConfiguration {
         keepAlive = KeepAlive(
             minimumInterval: values.duration("grpc-keepalive-min-time"),
             interval: values.duration("grpc-keepalive-interval"), timeout: values.duration("grpc-keepalive-timeout"))
-        loops = values.unsigned("loops")
+        loops = values.unsigned("io-threads")
         reusePort = values.bool("socket-reuse-port")
         expectedMember = try Self.identifier("expected-member-id", values).map { MemberID($0) }
-        promiseFile = values.text("promise-file")
+        promiseFile = values.text("ack-watermark-file")
         importsEtcdData = values.bool("import-etcd-data")
         expectedCluster = try Self.identifier("expected-cluster-id", values).map { ClusterID($0) }
 

@@ -51,7 +51,7 @@ package enum ServerOptions {
             "expected-member-id", "Refuse to start unless the data directory belongs to this member ID (hexadecimal).",
             group: "Member"),
         Option(
-            "promise-file",
+            "ack-watermark-file",
             "File outside the data directory that records the last term and index that this member acknowledged. If the directory "
                 + "is rolled back to an older copy, the member does not vote until it has caught up.", group: "Member"),
         Option("expected-cluster-id", "Refuse to start unless the data belongs to this cluster ID (hexadecimal).", group: "Member"),
@@ -108,7 +108,7 @@ package enum ServerOptions {
             "grpc-keepalive-timeout", .duration, default: "20s",
             "How long to wait for a ping response before closing the connection (0: forever).", group: "Member"),
         Option(
-            "loops", uint, default: "0",
+            "io-threads", uint, default: "0",
             "Number of I/O threads, including the main thread. Additional threads serve TLS, HTTP/2 and small reads (0: automatic; "
                 + "with four or more processors, additional threads help while the main thread is busy).", group: "Member"),
         Option("socket-reuse-port", .bool, "Set SO_REUSEPORT on listeners.", group: "Member"),

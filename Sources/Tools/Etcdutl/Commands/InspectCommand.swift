@@ -20,7 +20,7 @@ enum InspectCommand {
         let wal = invocation.path("wal-dir")
         var remains =
             CoveyDirectory.isOne(path) ? try ours(DataDirectory(path, wal: wal)) : try etcds(DataDirectory(path, wal: wal))
-        if let file = invocation.path("promise-file") { remains.remember(file) }
+        if let file = invocation.path("ack-watermark-file") { remains.remember(file) }
         if style.format == .json { return invocation.console.line(remains.json.text()) }
         for line in remains.lines { invocation.console.line(line) }
     }

@@ -61,8 +61,8 @@ private let segment = "member/wal/0000000000000000-0000000000000000.wal"
         }
         workshop.write("kept", Bytes(promise(index).utf8))
         workshop.write("broken", Bytes(promise(index + 3).utf8))
-        #expect(!workshop.util("inspect", "old", "--promise-file", "kept").output.contains("does not vote"))
-        let said = workshop.util("inspect", "old", "--promise-file", "broken").output
+        #expect(!workshop.util("inspect", "old", "--ack-watermark-file", "kept").output.contains("does not vote"))
+        let said = workshop.util("inspect", "old", "--ack-watermark-file", "broken").output
         #expect(said.contains("had acknowledged entry \(index + 3) of term \(term), which this data lacks"))
         #expect(said.contains("it does not vote"))
     }

@@ -2,7 +2,7 @@
 name: "kv1"
 data-dir: "/srv/kv/data"
 wal-dir: "/srv/kv-wal/prod-eu"
-promise-file: "/var/lib/covey-promises/prod-eu/promises"
+ack-watermark-file: "/var/lib/covey-watermarks/prod-eu/watermark"
 listen-client-urls: "https://10.1.0.11:2379"
 advertise-client-urls: "https://10.1.0.11:2379"
 listen-peer-urls: "https://10.1.0.11:2380"

@@ -1,7 +1,7 @@
 # Rendered from the inventory of cluster main, digest ad6b0d6dacc6. Changes here are lost.
 name: "kv1"
 data-dir: "/var/lib/covey/main"
-promise-file: "/var/lib/covey-promises/main/promises"
+ack-watermark-file: "/var/lib/covey-watermarks/main/watermark"
 listen-client-urls: "https://10.0.0.11:2379"
 advertise-client-urls: "https://10.0.0.11:2379"
 listen-peer-urls: "https://10.0.0.11:2380"
