@@ -268,6 +268,12 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         #expect(try #require(configuration(["--self-signed-cert-validity=0"])).sideWithoutValidity == nil)
     }
 
+    @Test(arguments: ["discovery", "discovery-proxy"])
+    func `v2 discovery is refused unless its setting is empty`(flag: String) {
+        #expect(refusal(read(["--\(flag)=http://x:1/t"]))?.hasPrefix("--\(flag): v2 discovery is not supported; ") == true)
+        #expect(configuration(["--config-file=x"], file: "\(flag):\ndiscovery-fallback: proxy") != nil)
+    }
+
     @Test func `a name and its address are the same peer`() throws {
         let it = try #require(configuration(["--initial-cluster=default=http://127.0.0.1:2380"]))
         #expect(try it.bootstrapCluster { $0.host == "localhost" ? ["127.0.0.1"] : nil }.members.count == 1)

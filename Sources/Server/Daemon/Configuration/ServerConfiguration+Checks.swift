@@ -54,6 +54,11 @@ extension ServerConfiguration {
                     : "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \"discovery\" or \"discovery-srv\""
             )
         }
+        for flag in ["discovery", "discovery-proxy"] where !values.text(flag).isEmpty {
+            throw ConfigurationError(
+                "--\(flag): v2 discovery is not supported; remove the flag, and bootstrap with --initial-cluster, --discovery-srv, "
+                    + "or --discovery-token and --discovery-endpoints")
+        }
         if usesV3Discovery {
             if discovery.token.isEmpty || values.text("discovery-endpoints").isEmpty {
                 throw ConfigurationError("both --discovery-token and --discovery-endpoints must be set")

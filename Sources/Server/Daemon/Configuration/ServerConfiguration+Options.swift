@@ -180,8 +180,7 @@ extension ServerConfiguration {
             insecureSkipVerify: values.bool("discovery-insecure-skip-tls-verify"),
             certFile: values.text("discovery-cert"), keyFile: values.text("discovery-key"),
             caFile: values.text("discovery-cacert"), user: values.text("discovery-user"),
-            password: values.text("discovery-password"), url: values.text("discovery"), proxy: values.text("discovery-proxy"),
-            fallsBackToProxy: values.text("discovery-fallback") == "proxy")
+            password: values.text("discovery-password"))
     }
 
     private static func traces(_ values: OptionValues) -> Tracer.Settings? {

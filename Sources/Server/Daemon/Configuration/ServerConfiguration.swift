@@ -55,14 +55,8 @@ package struct ServerConfiguration: Sendable {
         package var caFile = ""
         package var user = ""
         package var password = ""
-        /// The URL of the v2 service.
-        package var url = ""
-        package var proxy = ""
-        package var fallsBackToProxy = false
 
-        package var isUsed: Bool { !token.isEmpty || !url.isEmpty }
-        /// The token from which the ids of the cluster and its members are derived.
-        package var clusterToken: String { url.isEmpty ? token : url }
+        package var isUsed: Bool { !token.isEmpty }
     }
 
     // Member

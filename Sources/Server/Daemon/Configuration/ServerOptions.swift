@@ -172,8 +172,8 @@ package enum ServerOptions {
         Option("discovery-cacert", "CA of the discovery service.", group: "Clustering"),
         Option("discovery-user", "user[:password] for the discovery service.", group: "Clustering"),
         Option("discovery-password", "Password for the discovery service.", group: "Clustering"),
-        Option("discovery", "URL of the cluster at a discovery service with the v2 keys API.", group: "Clustering"),
-        Option("discovery-proxy", "HTTP proxy on the way to --discovery.", group: "Clustering"),
+        Option("discovery", "Not supported (v2 discovery): use --discovery-token or --discovery-srv.", group: "Clustering"),
+        Option("discovery-proxy", "Not supported (v2 discovery).", group: "Clustering"),
         one(
             of: ["exit", "proxy"], "discovery-fallback", "exit", "What to do when discovery fails: exit, whatever is given.",
             group: "Clustering"),

@@ -252,11 +252,11 @@ final class RunningServer {
         return true
     }
 
-    /// Learns the members from a discovery service or another cluster. This may take until all the others have come.
+    /// Learns the members through v3 discovery. This may take until all the others have come.
     private func discover(_ directory: BootDirectory) -> Bool {
         var configuration = configuration
         // The ids of the cluster and its members are derived from the token.
-        configuration.initialClusterToken = configuration.discovery.clusterToken
+        configuration.initialClusterToken = configuration.discovery.token
         let own = InitialCluster(
             token: configuration.initialClusterToken,
             members: [(configuration.name, configuration.advertisePeerURLs.map(\.description))], ownName: configuration.name)
@@ -264,7 +264,7 @@ final class RunningServer {
         let meeting: ClusterDiscovery
         do throws(ClusterDiscovery.Failure) {
             meeting = try ClusterDiscovery(
-                found.discovery, member: own.ids[0], name: found.name, urls: found.advertisePeerURLs, loop: loop
+                found.discovery, member: own.ids[0], name: found.name, urls: found.advertisePeerURLs
             ) { message, fields, isProblem in
                 logger.log(isProblem ? .warn : .info, message, list: fields.map { ($0.0, .text($0.1)) })
             }

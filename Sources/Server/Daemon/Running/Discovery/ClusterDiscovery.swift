@@ -9,18 +9,6 @@ import CLI
 import Linux
 import Primitives
 
-/// A registry. An error other than `ClusterDiscovery.Failure` means that it gave no response.
-protocol DiscoveryRegistry: Sendable {
-    /// Whether a member that is already in the list keeps its place. It must have restarted before the others arrived. Otherwise it
-    /// is refused.
-    var placesAreKept: Bool { get }
-
-    func look() async throws -> ClusterDiscovery.Seen
-    func register() async throws
-    /// Returns when the registry may have changed since `seen`.
-    func change(after seen: ClusterDiscovery.Seen) async throws
-}
-
 final class ClusterDiscovery: Sendable {
     struct Failure: Error, Equatable, CustomStringConvertible {
         var description: String
@@ -28,10 +16,8 @@ final class ClusterDiscovery: Sendable {
         static let noSize = Failure(description: "discovery: size key not found")
         static let badSize = Failure(description: "discovery: size key is bad")
         static let full = Failure(description: "discovery: cluster is full")
-        static let duplicateID = Failure(description: "discovery: found duplicate id")
         static let duplicateName = Failure(description: "discovery: found duplicate name")
         static let invalidURL = Failure(description: "discovery: invalid URL")
-        static let badEndpoint = Failure(description: "discovery: bad discovery endpoint")
         static let stopped = Failure(description: "discovery: stopped")
     }
 
@@ -80,27 +66,21 @@ final class ClusterDiscovery: Sendable {
     static let membersMax = 1_000
     private static let pauseSecondsMax: UInt64 = 256
 
-    private let registry: any DiscoveryRegistry
+    private let registry: TokenRegistry
     private let ownID: String
-    private let name: String
     private let settings: ServerConfiguration.Discovery
     private let report: Report
 
     /// `member`: the id that this server will have. Must be called on the loop's thread.
     init(
-        _ settings: ServerConfiguration.Discovery, member: MemberID, name: String, urls: [MemberURL], loop: EventLoop,
+        _ settings: ServerConfiguration.Discovery, member: MemberID, name: String, urls: [MemberURL],
         report: @escaping Report
     ) throws(Failure) {
         ownID = "\(member)"
-        self.name = name
         self.settings = settings
         self.report = report
         let value = urls.map { "\(name)=\($0)" }.sorted().joined(separator: ",")
-        if settings.url.isEmpty {
-            registry = try TokenRegistry(settings, id: ownID, value: value)
-        } else {
-            registry = try KeysRegistry(settings, id: ownID, value: value, loop: loop)
-        }
+        registry = try TokenRegistry(settings, id: ownID, value: value)
     }
 
     /// Registers this member, waits for the others, and returns the cluster in the form of --initial-cluster.
@@ -118,8 +98,6 @@ final class ClusterDiscovery: Sendable {
             try await persistently("register member") { try await self.registry.register() }
             report("registered self with discovery service", [("self", ownID)], false)
             seen = try await persistently("cluster status check") { try await self.registry.look() }
-        } else if !registry.placesAreKept {
-            throw .duplicateID
         }
         try checkPlace(seen)
         report("found self from discovery server", [("self", ownID)], false)
@@ -154,18 +132,13 @@ final class ClusterDiscovery: Sendable {
 
     /// Logs what to do about a failure, in etcd's words where they fit.
     private func advise(_ failure: Failure) {
-        let token = ("discovery-token", settings.clusterToken)
+        let token = ("discovery-token", settings.token)
         func say(_ message: String, _ fields: [(String, String)] = []) { report(message, fields, true) }
         switch failure {
-        case .duplicateID:
-            say("member has been registered with discovery service", [("name", name), token])
-            say("check data dir if previous bootstrap succeeded")
-            say("or use a new discovery token if previous bootstrap failed")
         case .duplicateName:
             say("member with duplicated name has already been registered", [token])
             say("do not reuse discovery token; generate a new one to bootstrap a cluster")
         case .full:
-            if settings.fallsBackToProxy { say("discovery cluster is full, and there is no v2 proxy here to fall back to") }
             say("failed to bootstrap; discovery token was already used", [token])
             say("do not reuse discovery token; generate a new one to bootstrap a cluster")
         default: break

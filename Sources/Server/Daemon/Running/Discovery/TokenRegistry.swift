@@ -9,8 +9,7 @@
 import CoveyClient
 import Primitives
 
-final class TokenRegistry: DiscoveryRegistry {
-    let placesAreKept = true
+final class TokenRegistry: Sendable {
 
     private let client: Client
     private let prefix: String
@@ -45,6 +44,7 @@ final class TokenRegistry: DiscoveryRegistry {
 
     func register() async throws { _ = try await client.put(ownKey, ownValue) }
 
+    /// Returns when the registry may have changed since `seen`.
     func change(after seen: ClusterDiscovery.Seen) async throws {
         let watch = try await client.watch(.prefix(Blob(prefix + "/members/")), from: seen.revision.map { $0 + 1 })
         defer { watch.cancel() }
