@@ -48,7 +48,7 @@ import Transport
         private func next() {
             guard !steps.isEmpty else { return loop.stop() }
             let step = steps.removeFirst()
-            guard let serve = api.unary[step.method] else { fatalError("no method \(step.method)") }
+            guard let serve = api.methods.unary[step.method] else { fatalError("no method \(step.method)") }
             serve(
                 .plain, step.message.rawSpan,
                 .body { [unowned self] result in

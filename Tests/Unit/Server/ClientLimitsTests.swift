@@ -31,7 +31,7 @@ import Testing
         // More than the socket buffers hold for a client that does not read.
         for number in 0..<24 { member.call(RPC.KV.put, PutRequest(key: [7, UInt8(number)], value: Bytes(repeating: 7, count: 1 << 20))) }
         member.call(RPC.Lease.leaseGrant, LeaseGrantRequest(ttl: 600, id: 7))
-        for group in 0...UInt8(ClientAPI.listedAtOnceMax / 100) {
+        for group in 0...UInt8(LeaseService.listedAtOnceMax / 100) {
             let puts = (0..<100).map { RequestOp(request: .requestPut(PutRequest(key: [9, group, $0], lease: 7))) }
             member.call(RPC.KV.txn, TxnRequest(success: puts))
         }

@@ -38,7 +38,7 @@ import Transport
             var left = calls.count
             loop.schedule(after: 0) {
                 for (place, call) in calls.enumerated() {
-                    api.unary[call.0]!(
+                    api.methods.unary[call.0]!(
                         .plain, call.1.rawSpan,
                         .body { result in
                             if case .failure(let status) = result { answers[place] = status }

@@ -61,7 +61,8 @@ import Transport
             status = $0
             waitForStore()
         }
-        let stream = SnapshotStream(api, .inner, outlet)
+        defer { withExtendedLifetime(api) {} }
+        let stream = SnapshotStream(member, Worker(name: "scans"), .inner, outlet)
         // A transport may call `writable` spuriously. That must not produce more chunks.
         outlet.began = { [unowned stream] in for _ in 0..<3 { stream.writable() } }
         var left = 4

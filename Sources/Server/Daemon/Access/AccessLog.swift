@@ -51,7 +51,7 @@ package final class AccessLog {
 
     let wanted: Wanted
     /// Identifies the callers and provides the store's revision.
-    unowned var api: ClientAPI?
+    unowned var member: ReplicaServer?
     private let loop: EventLoop
     private let writer: AccessWriter
     private var notes: AccessNotes
@@ -85,7 +85,7 @@ package final class AccessLog {
         guard let note = notes.open(isEarly: isEarly, read) else { return nil }
         let call = reply.call ?? caller.call
         // The peer's identity is resolved once per connection.
-        if let call, notes.isStranger(call) { notes.introduce(call, api?.server.peer(of: call)) }
+        if let call, notes.isStranger(call) { notes.introduce(call, member?.server?.peer(of: call)) }
         notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
         return note
     }
@@ -99,8 +99,8 @@ package final class AccessLog {
 
     func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool = false, areChangesNoted: Bool = false, _ failure: GRPCStatus? = nil) {
         defer { notes.close(note) }
-        guard let api else { return }
-        if hasChanges, !areChangesNoted { addChangedKeys(to: note, api.state.kv) }
+        guard let member else { return }
+        if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }
         guard notes.hasKeys(note) else { return }
         if !isFlushScheduled { scheduleFlush() }
         if turn != loop.now || wall == 0 {
@@ -109,9 +109,9 @@ package final class AccessLog {
             wall = Linux.Clock.wall()
         }
         // An invalid token yields no user name. The outcome field shows the rejection.
-        let user = notes.claim(note).flatMap { api.state.auth.isEnabled ? try? api.identify($0).user : nil } ?? []
+        let user = notes.claim(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
         let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
-        if let failure, isRefusal(failure, of: notes.claim(note), api) {
+        if let failure, isRefusal(failure, of: notes.claim(note), member) {
             guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
                 omittedRefusals += 1
                 return
@@ -119,7 +119,7 @@ package final class AccessLog {
         } else {
             refusalBudget.noteRecord(keyBytes: notes.keyBytes(note))
         }
-        let revision = failure == nil ? api.state.kv.currentRevision : 0
+        let revision = failure == nil ? member.state.kv.currentRevision : 0
         func write() -> Bool {
             notes.write(
                 note, answerBytes: answerBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
@@ -131,10 +131,10 @@ package final class AccessLog {
     }
 
     /// Whether a failed call certainly had no effect. After a timeout a user's write may have been applied, so it is always recorded.
-    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ api: ClientAPI) -> Bool {
+    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ member: ReplicaServer) -> Bool {
         guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
         if failure == EtcdError.tooManyRequests { return true }
-        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.identify(caller ?? .plain)) } catch { return true }
+        do throws(GRPCStatus) { try member.state.auth.checkUser(try member.state.identify(caller ?? .plain)) } catch { return true }
         return false
     }
 

@@ -10,7 +10,7 @@ final class AnswerInParts: LongRead {
     /// Sending pauses while more than this many bytes are queued for the client.
     private static let queuedMax = 64 << 10
 
-    private unowned let api: ClientAPI
+    private unowned let longReads: LongReads
     private let outlet: any StreamOutlet
     /// The already encoded start of the response; nil once it is sent.
     private var beginning: Bytes?
@@ -19,13 +19,14 @@ final class AnswerInParts: LongRead {
     /// Called when everything was sent, or with the reason why it cannot be.
     private let done: (GRPCStatus) -> Void
 
-    init(_ api: ClientAPI, _ outlet: any StreamOutlet, _ beginning: Bytes, _ rest: AnswerRest, _ done: @escaping (GRPCStatus) -> Void) {
-        self.api = api
+    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ beginning: Bytes, _ rest: AnswerRest, _ done: @escaping (GRPCStatus) -> Void)
+    {
+        self.longReads = longReads
         self.outlet = outlet
         self.beginning = beginning
         self.done = done
-        pieces = AnswerPieces(api, rest, for: self)
-        api.longReads.begin(self)
+        pieces = AnswerPieces(longReads, rest, for: self)
+        longReads.begin(self)
     }
 
     var connection: Int32 { outlet.connection }
@@ -43,7 +44,7 @@ final class AnswerInParts: LongRead {
             if let beginning {
                 try announce(beginning, pieces)
             } else {
-                guard let piece = try pieces.next(weightMax: min(outlet.pieceBytes, api.longReads.pieceWeight)) else { return false }
+                guard let piece = try pieces.next(weightMax: min(outlet.pieceBytes, longReads.pieceWeight)) else { return false }
                 if !piece.isEmpty { outlet.sendRest(piece.rawSpan) }
             }
             if pieces.isFinished { done(.ok) }
@@ -65,7 +66,7 @@ final class AnswerInParts: LongRead {
     func writable() {
         guard waitsForRoom else { return }
         waitsForRoom = false
-        api.longReads.resume(self)
+        longReads.resume(self)
     }
 
     func giveUp() { done(EtcdError.readTooSlowly) }
@@ -73,6 +74,6 @@ final class AnswerInParts: LongRead {
     /// The owner calls this when the stream is over, for whatever reason.
     func cancel() {
         pieces = nil
-        api.longReads.end(self)
+        longReads.end(self)
     }
 }

@@ -12,7 +12,7 @@ import StateMachine
 
 final class AnswerPieces {
     let rest: AnswerRest
-    private unowned let api: ClientAPI
+    private unowned let longReads: LongReads
     private weak var owner: (any LongRead)?
     private let aheadMax: Int
     /// Prefetched chunks. Some may still be in the hands of a reader thread.
@@ -28,8 +28,8 @@ final class AnswerPieces {
     }
 
     /// Compaction preserves the response's revision until `owner` releases this object.
-    init(_ api: ClientAPI, _ rest: AnswerRest, for owner: any LongRead, aheadMax: Int = 3) {
-        self.api = api
+    init(_ longReads: LongReads, _ rest: AnswerRest, for owner: any LongRead, aheadMax: Int = 3) {
+        self.longReads = longReads
         self.rest = rest
         self.owner = owner
         self.aheadMax = aheadMax
@@ -40,7 +40,7 @@ final class AnswerPieces {
 
     /// Measures another part. True when `rest.bytesLeft` is known.
     func measure() throws(GRPCStatus) -> Bool {
-        do throws(KeyValueError) { return try rest.measure(api.state.kv) } catch { throw GRPCStatus(error) }
+        do throws(KeyValueError) { return try rest.measure(longReads.member.state.kv) } catch { throw GRPCStatus(error) }
     }
 
     /// Nil while the next chunk is being read; the owner is resumed when it is there. A chunk may be empty.
@@ -66,13 +66,13 @@ final class AnswerPieces {
     func readAhead(weightMax: Int, keysMax: Int = .max) throws(GRPCStatus) {
         while ahead.count < aheadMax, !rest.isFinished {
             let pairs: FoundPairs
-            do throws(KeyValueError) { pairs = try rest.find(api.state.kv, weightMax: weightMax, keysMax: keysMax) } catch {
+            do throws(KeyValueError) { pairs = try rest.find(longReads.member.state.kv, weightMax: weightMax, keysMax: keysMax) } catch {
                 throw GRPCStatus(error)
             }
-            let (store, piece) = (api.member.store, Piece())
+            let (store, piece) = (longReads.member.store, Piece())
             swap(&piece.bytes, &spare)
             ahead.append(piece)
-            api.longReads.read(rest, { pairs.read(store.patientView(), into: &piece.bytes) }) { [weak self] in
+            longReads.read(rest, { pairs.read(store.patientView(), into: &piece.bytes) }) { [weak self] in
                 piece.isRead = true
                 if let self, isAwaited { resumeWhenRead() }
             }
@@ -82,7 +82,7 @@ final class AnswerPieces {
     /// Resumes the owner as soon as the next chunk is available.
     func resumeWhenRead() {
         isAwaited = ahead.first?.isRead != true
-        if !isAwaited, let owner { api.longReads.resume(owner) }
+        if !isAwaited, let owner { longReads.resume(owner) }
     }
 
     /// Recycles a sent chunk's buffer for a later read.

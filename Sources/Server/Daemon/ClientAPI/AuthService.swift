@@ -9,41 +9,53 @@ import Protobuf
 import StateMachine
 import Transport
 
-extension ClientAPI {
-    func addAuth() {
+final class AuthService {
+    private let member: ReplicaServer
+    private let hasher: any PasswordHasher
+    private let passwords: PasswordQueue
+
+    init(member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher) {
+        self.member = member
+        self.hasher = hasher
+        passwords = PasswordQueue(member, server)
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
         let service = "/etcdserverpb.Auth/"
-        addReplicated(service + "AuthEnable", AuthEnableRequest.self)
-        addReplicated(service + "AuthDisable", AuthDisableRequest.self)
-        addReplicated(service + "UserDelete", AuthUserDeleteRequest.self)
-        addReplicated(service + "UserGrantRole", AuthUserGrantRoleRequest.self)
-        addReplicated(service + "UserRevokeRole", AuthUserRevokeRoleRequest.self)
-        addReplicated(service + "UserList", AuthUserListRequest.self)
-        addReplicated(service + "RoleAdd", AuthRoleAddRequest.self)
-        addReplicated(service + "RoleDelete", AuthRoleDeleteRequest.self)
-        addReplicated(service + "RoleRevokePermission", AuthRoleRevokePermissionRequest.self)
-        addReplicated(service + "RoleList", AuthRoleListRequest.self)
+        addReplicated(service + "AuthEnable", AuthEnableRequest.self, in: methods)
+        addReplicated(service + "AuthDisable", AuthDisableRequest.self, in: methods)
+        addReplicated(service + "UserDelete", AuthUserDeleteRequest.self, in: methods)
+        addReplicated(service + "UserGrantRole", AuthUserGrantRoleRequest.self, in: methods)
+        addReplicated(service + "UserRevokeRole", AuthUserRevokeRoleRequest.self, in: methods)
+        addReplicated(service + "UserList", AuthUserListRequest.self, in: methods)
+        addReplicated(service + "RoleAdd", AuthRoleAddRequest.self, in: methods)
+        addReplicated(service + "RoleDelete", AuthRoleDeleteRequest.self, in: methods)
+        addReplicated(service + "RoleRevokePermission", AuthRoleRevokePermissionRequest.self, in: methods)
+        addReplicated(service + "RoleList", AuthRoleListRequest.self, in: methods)
         // Any user may read their own record. The permission is checked when the entry is applied.
-        add(service + "UserGet", for: .user, AuthUserGetRequest.self) {
+        methods.add(service + "UserGet", for: .user, AuthUserGetRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)
         }
-        add(service + "RoleGet", for: .user, AuthRoleGetRequest.self) {
+        methods.add(service + "RoleGet", for: .user, AuthRoleGetRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)
         }
-        add(service + "AuthStatus", for: .anyone, AuthStatusRequest.self, freshness: .linearizable) {
+        methods.add(service + "AuthStatus", for: .anyone, AuthStatusRequest.self, freshness: .linearizable) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
-            answer(
+            member.respond(
                 reply,
-                AuthStatusResponse(header: header(), enabled: state.auth.isEnabled, authRevision: state.auth.revision))
+                with: AuthStatusResponse(header: state.responseHeader, enabled: state.auth.isEnabled, authRevision: state.auth.revision))
         }
-        add(service + "RoleGrantPermission", for: .administrator, AuthRoleGrantPermissionRequest.self) {
+        methods.add(service + "RoleGrantPermission", for: .administrator, AuthRoleGrantPermissionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try RequestChecks.roleGrantPermission(request)
             member.propose(request, identity: identity, reply)
         }
-        addPasswordChanges(service)
-        add(service + "Authenticate", AuthenticateRequest.self) {
+        addPasswordChanges(service, in: methods)
+        methods.add(service + "Authenticate", AuthenticateRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
             // Another member may just have added the user, or enabled authentication.
             member.linearizable { [unowned self] failure in
@@ -55,16 +67,16 @@ extension ClientAPI {
     }
 
     /// Registers an administrator's request that only has to be replicated.
-    private func addReplicated<Request: LoggedMessage>(_ method: String, _ type: Request.Type) {
-        add(method, for: .administrator, type) { [unowned self] (identity, request, reply) throws(GRPCStatus) in
+    private func addReplicated<Request: LoggedMessage>(_ method: String, _ type: Request.Type, in methods: MethodTable) {
+        methods.add(method, for: .administrator, type) { [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, reply)
         }
     }
 
-    private func addPasswordChanges(_ service: String) {
-        add(service + "UserAdd", AuthUserAddRequest.self) {
+    private func addPasswordChanges(_ service: String, in methods: MethodTable) {
+        methods.add(service + "UserAdd", AuthUserAddRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            let identity = try requireAdmin(caller)
+            let identity = try state.requireAdmin(caller)
             var request = request
             if request.options?.noPassword == true || request.name.isEmpty {
                 request.password = ""
@@ -78,9 +90,9 @@ extension ClientAPI {
                 member.propose(request, identity: identity, reply)
             }
         }
-        add(service + "UserChangePassword", AuthUserChangePasswordRequest.self) {
+        methods.add(service + "UserChangePassword", AuthUserChangePasswordRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            let identity = try requireAdmin(caller)
+            let identity = try state.requireAdmin(caller)
             var request = request
             if request.password.isEmpty && !request.hashedPassword.isEmpty {
                 return member.propose(request, identity: identity, reply)

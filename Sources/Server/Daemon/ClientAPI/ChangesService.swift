@@ -9,20 +9,31 @@ import Primitives
 import Protobuf
 import StateMachine
 
-extension ClientAPI {
+final class ChangesService {
+    private let member: ReplicaServer
+    private let scans: Worker
+
+    init(member: ReplicaServer, scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
+
+    private var state: StateMachine { member.state }
+
     /// The size of a response. It may be larger by one revision, because revisions are never split.
     private static let changesBytesMax = 1 << 20
 
-    func addChanges() {
-        add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
+    func register(in methods: MethodTable) {
+        methods.add(RPC.Changes.read.path, for: .administrator, CoveyPB.ChangesRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let (store, current) = (member.store, state.kv.currentRevision)
             // Fast path: an up-to-date reader polls often.
             if request.firstRevision > current {
-                return answer(reply, CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))
+                return member.respond(
+                    reply, with: CoveyPB.ChangesResponse(lastRevision: request.firstRevision - 1, currentRevision: current))
             }
-            scans.run(member.loop, { Self.changes(request, store, current) }) { [tether] body in
-                tether.owner?.member.respond(reply, .success(body))
+            scans.run(member.loop, { Self.changes(request, store, current) }) { [weak self] body in
+                self?.member.respond(reply, .success(body))
             }
         }
     }

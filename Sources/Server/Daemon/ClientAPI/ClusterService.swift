@@ -8,25 +8,37 @@ import Raft
 import StateMachine
 import Transport
 
-extension ClientAPI {
-    func addCluster() {
-        add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
+final class ClusterService {
+    private let member: ReplicaServer
+    private let waiters: AppliedIndexWaiters
+    private let forwarder: LeaderForwarder
+
+    init(member: ReplicaServer, waiters: AppliedIndexWaiters, forwarder: LeaderForwarder) {
+        self.member = member
+        self.waiters = waiters
+        self.forwarder = forwarder
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
             listMembers(caller, message, reply, isSettled: member.readsAtOnce)
         }
-        add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
+        methods.add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             guard let urls = PeerURLs.validated(request.peerURLs) else { throw EtcdError.memberBadURLs }
             let added = MemberRecord(
                 id: .added(peerURLs: urls, unixTime: state.clock.unixTime), peerURLs: urls, isLearner: request.isLearner)
             try propose(.add(added), reply) { [unowned self] in
                 var response = MemberAddResponse()
-                response.header = header(revision: false)
+                response.header = state.responseHeaderWithoutRevision
                 response.member = Protobuf.Member(id: added.id.rawValue, peerURLs: urls, isLearner: added.isLearner)
                 response.members = memberList()
                 return response.encoded()
             }
         }
-        add("/etcdserverpb.Cluster/MemberRemove", for: .administrator, MemberRemoveRequest.self) {
+        methods.add("/etcdserverpb.Cluster/MemberRemove", for: .administrator, MemberRemoveRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let change = Membership.Change.remove(MemberID(request.id))
             try check(change)
@@ -34,27 +46,27 @@ extension ClientAPI {
                 do throws(GRPCStatus) {
                     try propose(change, reply) { [unowned self] in
                         var response = MemberRemoveResponse()
-                        response.header = header(revision: false)
+                        response.header = state.responseHeaderWithoutRevision
                         response.members = memberList().filter { $0.id != change.id.rawValue }
                         return response.encoded()
                     }
                 } catch { member.respond(reply, .failure(error)) }
             }
         }
-        add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
+        methods.add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             // Upstream's members crash on an update with URLs that they cannot parse.
             guard PeerURLs.validated(request.peerURLs) != nil else { throw EtcdError.memberBadURLs }
             try propose(.update(MemberID(request.id), peerURLs: request.peerURLs), reply) { [unowned self] in
                 var response = MemberUpdateResponse()
-                response.header = header(revision: false)
+                response.header = state.responseHeaderWithoutRevision
                 response.members = memberList()
                 return response.encoded()
             }
         }
-        add("/etcdserverpb.Cluster/MemberPromote", MemberPromoteRequest.self) {
+        methods.add("/etcdserverpb.Cluster/MemberPromote", MemberPromoteRequest.self) {
             [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            _ = try requireAdmin(caller)
+            _ = try state.requireAdmin(caller)
             try state.membership.check(.promote(MemberID(request.id)))
             // Only a token that has just been verified may go into a header.
             let token = state.auth.isEnabled ? caller.token.map { String(decoding: $0, as: UTF8.self) } : nil
@@ -63,7 +75,7 @@ extension ClientAPI {
                     reply,
                     result.map { _ in
                         var response = MemberPromoteResponse()
-                        response.header = header(revision: false)
+                        response.header = state.responseHeaderWithoutRevision
                         response.members = memberList()
                         return response.encoded()
                     })
@@ -72,16 +84,18 @@ extension ClientAPI {
     }
 
     private func listMembers(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool) {
-        failing(reply) { () throws(GRPCStatus) in
-            try state.auth.checkUser(try identify(caller))
-            guard try decode(MemberListRequest.self, message).linearizable, !isSettled else { return answer(reply, memberListResponse()) }
-            later(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
+        member.failing(reply) { () throws(GRPCStatus) in
+            try state.auth.checkUser(try state.identify(caller))
+            guard try decodeRequest(MemberListRequest.self, message).linearizable, !isSettled else {
+                return member.respond(reply, with: memberListResponse())
+            }
+            waiters.later(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
         }
     }
 
     private func memberListResponse() -> MemberListResponse {
         var response = MemberListResponse()
-        response.header = header(revision: false)
+        response.header = state.responseHeaderWithoutRevision
         response.members = memberList()
         return response
     }
@@ -99,10 +113,10 @@ extension ClientAPI {
     func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
         guard member.isLeader else {
             let locally = { [unowned self] in promote(id, done) }
-            return forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { answer in
+            return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { answer in
                 switch answer {
                 case .success(let answer) where answer.status == 200: done(.success(answer.body))
-                case .success(let answer): done(.failure(ClientAPI.promotionFailure(answer)))
+                case .success(let answer): done(.failure(Self.promotionFailure(answer)))
                 case .failure(let status): done(.failure(status))
                 }
             }
@@ -175,37 +189,4 @@ extension ClientAPI {
         member.propose(message)
     }
 
-    // MARK: Forwarding to the leader
-
-    /// Sends a request to the leader's peer port, and retries until a leader responds or the deadline passes. If this member becomes the
-    /// leader meanwhile, `ifElected` is called instead of `done`.
-    func forward(
-        _ path: String, body: Bytes, token: String? = nil, until deadline: UInt64? = nil, ifElected: @escaping () -> Void,
-        _ done: @escaping (Result<PeerResponse, GRPCStatus>) -> Void
-    ) {
-        let deadline = deadline ?? member.loop.now + member.settings.requestTimeout
-        guard !member.isStopped else { return done(.failure(EtcdError.stopped)) }
-        if member.isLeader { return ifElected() }
-        let now = member.loop.now
-        guard now < deadline else {
-            return done(.failure(member.hasLeader ? EtcdError.timeout : EtcdError.noLeader))
-        }
-        func again() {
-            member.loop.schedule(after: 50_000_000) { [tether] in
-                tether.owner?.forward(path, body: body, token: token, until: deadline, ifElected: ifElected, done)
-            }
-        }
-        guard let transport = member.transport, let leader = state.membership[member.leader] else { return again() }
-        var request = PeerRequest(
-            leader.peerURLs, path, method: "POST", body: body, contentType: "application/protobuf",
-            timeout: min(deadline - now, 1_000_000_000))
-        request.token = token
-        transport.fetch(request) { answer in
-            switch answer {
-            case .failure: again()
-            case .success(let response) where response.status == 408 || response.text == "not a primary lessor": again()
-            case .success(let response): done(.success(response))
-            }
-        }
-    }
 }

@@ -7,19 +7,29 @@ import Protobuf
 import StateMachine
 import Transport
 
-extension ClientAPI {
-    func addElection() {
+final class ElectionService {
+    let member: ReplicaServer
+    let server: GRPCServer
+    let client: LocalClient
+
+    init(member: ReplicaServer, server: GRPCServer, client: LocalClient) {
+        self.member = member
+        self.server = server
+        self.client = client
+    }
+
+    func register(in methods: MethodTable) {
         let service = "/v3electionpb.Election/"
-        add(service + "Campaign", CampaignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            Campaign(self, try begin(caller, lease: request.lease), request, reply).start()
+        methods.add(service + "Campaign", CampaignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            Campaign(self, try client.begin(caller, lease: request.lease), request, reply).start()
         }
-        add(service + "Proclaim", ProclaimRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+        methods.add(service + "Proclaim", ProclaimRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
-            proclaim(leader, request.value, try begin(caller, lease: leader.lease)) { [unowned self] result in
+            proclaim(leader, request.value, try client.begin(caller, lease: leader.lease)) { [unowned self] result in
                 member.respond(reply, result.map { ProclaimResponse(header: $0).encoded() })
             }
         }
-        add(service + "Leader", LeaderRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+        methods.add(service + "Leader", LeaderRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             findLeader(request.name, caller) { [unowned self] result in
                 member.respond(
                     reply,
@@ -29,33 +39,20 @@ extension ClientAPI {
                     })
             }
         }
-        add(service + "Resign", ResignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+        methods.add(service + "Resign", ResignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
-            let caller = try begin(caller, lease: leader.lease)
+            let caller = try client.begin(caller, lease: leader.lease)
             var delete = DeleteRangeRequest()
             delete.key = leader.key
             let txn = TxnRequest(
                 compare: [isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
-            local("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
+            client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
                 member.respond(
-                    reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(ClientAPI.asUnknown))
+                    reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
             }
         }
-        add(stream: service + "Observe") { [unowned self] caller, outlet in ObserveStream(self, caller, outlet) }
+        methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ObserveStream(self, caller, outlet) }
     }
-
-    /// Identifies the caller of an election or a lock before anything is done. Like every call that names a lease, this renews the
-    /// lease, if the caller may do so.
-    func begin(_ caller: Caller, lease: Int64) throws(GRPCStatus) -> Caller {
-        do throws(GRPCStatus) {
-            let caller = try settled(caller)
-            touch(LeaseID(lease), try identify(caller))
-            return caller
-        } catch { throw ClientAPI.asUnknown(error) }
-    }
-
-    /// The errors of these two services have no codes of their own.
-    static func asUnknown(_ status: GRPCStatus) -> GRPCStatus { GRPCStatus(.unknown, status.message) }
 
     func isStill(_ leader: LeaderKey) -> Compare {
         var compare = Compare()
@@ -74,9 +71,9 @@ extension ClientAPI {
         put.value = value
         put.lease = leader.lease
         let txn = TxnRequest(compare: [isStill(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
-        local("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
+        client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
             done(
-                result.mapError(ClientAPI.asUnknown).flatMap { response in
+                result.mapError(LocalClient.asUnknown).flatMap { response in
                     response.succeeded
                         ? .success(response.header ?? ResponseHeader()) : .failure(EtcdError.electionNotLeader)
                 })
@@ -94,15 +91,15 @@ extension ClientAPI {
         range.sortOrder = .ascend
         range.sortTarget = .create
         range.limit = 1
-        local("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { result in
-            done(result.map { ($0.header ?? ResponseHeader(), $0.kvs.first) }.mapError(ClientAPI.asUnknown))
+        client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { result in
+            done(result.map { ($0.header ?? ResponseHeader(), $0.kvs.first) }.mapError(LocalClient.asUnknown))
         }
     }
 }
 
 /// One candidate, from the creation of its key until it wins. If the call ends earlier, the key is deleted.
 final class Campaign: CallObserver {
-    private let api: ClientAPI
+    private let election: ElectionService
     private let caller: Caller
     private let request: CampaignRequest
     private let reply: Reply
@@ -110,34 +107,34 @@ final class Campaign: CallObserver {
     private var leader = LeaderKey()
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, _ request: CampaignRequest, _ reply: Reply) {
-        self.api = api
+    init(_ election: ElectionService, _ caller: Caller, _ request: CampaignRequest, _ reply: Reply) {
+        self.election = election
         self.caller = caller
         self.request = request
         self.reply = reply
     }
 
     func start() {
-        if case .call(let call) = reply { api.server.observe(call, self) }
-        api.leaseOrNew(request.lease, caller) { [self] result in
+        if case .call(let call) = reply { election.server.observe(call, self) }
+        election.client.leaseOrNew(request.lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(ClientAPI.asUnknown(status)))
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
             case .success(let lease): enter(lease)
             }
         }
     }
 
     private func enter(_ lease: Int64) {
-        let key = ClientAPI.ownedKey(prefix: request.name, lease: lease)
-        api.putOwned(key, request.value, lease: lease, caller) { [self] result in
+        let key = LocalClient.ownedKey(prefix: request.name, lease: lease)
+        election.client.putOwned(key, request.value, lease: lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(ClientAPI.asUnknown(status)))
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
             case .success(let (header, existing)):
                 leader = LeaderKey(
                     name: request.name, key: key, rev: existing?.createRevision ?? header.revision, lease: lease)
                 if isOver { return withdraw() }
                 if let existing, existing.value != request.value {
-                    api.proclaim(leader, request.value, caller) { [self] result in
+                    election.proclaim(leader, request.value, caller) { [self] result in
                         if case .failure(let status) = result { return end(.failure(status)) }
                         wait(header)
                     }
@@ -150,9 +147,9 @@ final class Campaign: CallObserver {
 
     private func wait(_ header: ResponseHeader) {
         if isOver { return withdraw() }
-        position = QueuePosition(api, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) { [self] failure in
+        position = QueuePosition(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) { [self] failure in
             position = nil
-            if let failure { return end(.failure(ClientAPI.asUnknown(failure))) }
+            if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
             end(.success(CampaignResponse(header: header, leader: leader).encoded()))
         }
     }
@@ -160,7 +157,7 @@ final class Campaign: CallObserver {
     private func end(_ result: Result<Bytes, GRPCStatus>) {
         guard !isOver else { return }
         isOver = true
-        api.member.respond(reply, result)
+        election.member.respond(reply, result)
     }
 
     func cancelled(_ call: Call) {
@@ -175,14 +172,14 @@ final class Campaign: CallObserver {
         var delete = DeleteRangeRequest()
         delete.key = leader.key
         let txn = TxnRequest(
-            compare: [api.isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
-        api.local("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { _ in }
+            compare: [election.isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+        election.client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { _ in }
     }
 }
 
 /// Reports the current leader, each later one, and every value they proclaim.
 final class ObserveStream: ServiceStream {
-    private let api: ClientAPI
+    private let election: ElectionService
     private var caller: Caller
     private let outlet: any StreamOutlet
     private var watch: LocalWatch?
@@ -190,8 +187,8 @@ final class ObserveStream: ServiceStream {
     private var leaderKey: Bytes?
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ election: ElectionService, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.election = election
         self.caller = caller
         self.outlet = outlet
     }
@@ -201,15 +198,15 @@ final class ObserveStream: ServiceStream {
             return outlet.finish(EtcdError.undecodableRequest("LeaderRequest"))
         }
         prefix = request.name + Bytes("/".utf8)
-        do throws(GRPCStatus) { caller = try api.settled(caller) } catch {
+        do throws(GRPCStatus) { caller = try election.member.state.settled(caller) } catch {
             isOver = true
-            return outlet.finish(ClientAPI.asUnknown(error))
+            return outlet.finish(LocalClient.asUnknown(error))
         }
         look()
     }
 
     private func look() {
-        api.findLeader(Bytes(prefix.dropLast()), caller) { [self] result in
+        election.findLeader(Bytes(prefix.dropLast()), caller) { [self] result in
             guard !isOver else { return }
             switch result {
             case .failure(let status):
@@ -230,7 +227,7 @@ final class ObserveStream: ServiceStream {
         create.key = leaderKey ?? prefix
         create.rangeEnd = leaderKey == nil ? rangeEnd(ofPrefix: prefix) : []
         create.startRevision = revision
-        watch = LocalWatch(api, caller, create) { [weak self] response in self?.take(response) }
+        watch = LocalWatch(election.client, caller, create) { [weak self] response in self?.take(response) }
     }
 
     private func take(_ response: WatchResponse) {

@@ -6,7 +6,7 @@ import MVCC
 import Primitives
 
 final class GatheredAnswer: LongRead {
-    private unowned let api: ClientAPI
+    private unowned let longReads: LongReads
     private let reply: Reply
     /// Nil once the response is complete.
     private var pieces: AnswerPieces?
@@ -18,11 +18,11 @@ final class GatheredAnswer: LongRead {
     var revision: Int64? { pieces?.rest.revision }
 
     /// `beginning`: the part of the response that is already encoded.
-    init(_ api: ClientAPI, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
-        self.api = api
+    init(_ longReads: LongReads, _ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+        self.longReads = longReads
         self.reply = reply
         bytes = beginning
-        pieces = AnswerPieces(api, rest, for: self)
+        pieces = AnswerPieces(longReads, rest, for: self)
     }
 
     func goOn() -> Bool {
@@ -32,7 +32,7 @@ final class GatheredAnswer: LongRead {
                 isMeasured = try pieces.measure()
                 return true
             }
-            guard let piece = try pieces.next(weightMax: api.longReads.pieceWeight) else { return false }
+            guard let piece = try pieces.next(weightMax: longReads.pieceWeight) else { return false }
             bytes += piece
             guard pieces.isFinished else { return true }
             end(.success(bytes))
@@ -44,7 +44,7 @@ final class GatheredAnswer: LongRead {
 
     private func end(_ result: Result<Bytes, GRPCStatus>) {
         pieces = nil
-        api.longReads.end(self)
-        api.member.respond(reply, result)
+        longReads.end(self)
+        longReads.member.respond(reply, result)
     }
 }

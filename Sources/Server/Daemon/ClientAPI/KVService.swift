@@ -8,31 +8,52 @@ import MVCC
 import Primitives
 import Protobuf
 import StateMachine
+import Telemetry
 import Transport
 
-extension ClientAPI {
-    func addKV() {
-        member.sendLarge = { [unowned self] reply, beginning, rest in sendLarge(reply, beginning, rest) }
-        add("/etcdserverpb.KV/Range") { [unowned self] caller, message, reply in range(caller, message, reply) }
-        add("/etcdserverpb.KV/Put") { [unowned self] caller, message, reply in put(caller, message, reply) }
-        add("/etcdserverpb.KV/DeleteRange") { [unowned self] caller, message, reply in deleteRange(caller, message, reply) }
-        add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
-        add("/etcdserverpb.KV/Compact", for: .administrator, CompactionRequest.self) {
+final class KVService {
+    let member: ReplicaServer
+    let waiters: AppliedIndexWaiters
+    let longReads: LongReads
+    let limiter: ClientLimiter
+    private let server: GRPCServer
+    private let quotas: QuotaService
+    /// Samples how long ranges take.
+    var rangeTimes = SampledTimes()
+
+    init(
+        member: ReplicaServer, waiters: AppliedIndexWaiters, longReads: LongReads, limiter: ClientLimiter, server: GRPCServer,
+        quotas: QuotaService
+    ) {
+        self.member = member
+        self.waiters = waiters
+        self.longReads = longReads
+        self.limiter = limiter
+        self.server = server
+        self.quotas = quotas
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.KV/Range") { [unowned self] caller, message, reply in range(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Put") { [unowned self] caller, message, reply in put(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/DeleteRange") { [unowned self] caller, message, reply in deleteRange(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Compact", for: .administrator, CompactionRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             member.propose(request, identity: identity, compactsTo: request.physical ? request.revision : 0, reply)
         }
-        add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in RangeStream(self, caller, outlet) }
-    }
-
-    func failing(_ reply: Reply, _ body: () throws(GRPCStatus) -> Void) {
-        do throws(GRPCStatus) { try body() } catch { member.respond(reply, .failure(error)) }
+        methods.add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in
+            RangeStream(member, longReads, limiter, caller, outlet)
+        }
     }
 
     private func undecodable(_ error: WireError) -> GRPCStatus { EtcdError.undecodableRequest("\(error)") }
 
     private func range(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
         if member.readsAtOnce { return rangeNow(caller, message, reply) }
-        failing(reply) { () throws(GRPCStatus) in
+        member.failing(reply) { () throws(GRPCStatus) in
             let isSerializable: Bool
             do {
                 let request = try RangeRequestView(decoding: message)
@@ -43,8 +64,8 @@ extension ClientAPI {
             }
             if isSerializable { return rangeNow(caller, message, reply) }
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
-            if state.auth.isEnabled, try identify(caller) == .anonymous, !caller.isInternal { throw EtcdError.userEmpty }
-            later(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
+            if state.auth.isEnabled, try state.identify(caller) == .anonymous, !caller.isInternal { throw EtcdError.userEmpty }
+            waiters.later(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
         }
     }
 
@@ -64,12 +85,12 @@ extension ClientAPI {
     @inline(__always)
     private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?) {
         guard let call = reply.call else {
-            return failing(reply) { () throws(GRPCStatus) in
+            return member.failing(reply) { () throws(GRPCStatus) in
                 var output: Bytes = []
                 guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
-                try admitLargeRead(caller)
+                try limiter.admitLargeRead(caller)
                 reply.began(member.accessLog, answerBytes: output.count, nil)
-                sendLarge(reply, output, rest)
+                longReads.send(reply, output, rest)
             }
         }
         var (rest, bytes): (AnswerRest?, Int) = (nil, 0)
@@ -79,7 +100,7 @@ extension ClientAPI {
             isWanted = true
             do throws(GRPCStatus) {
                 let made = try make(&output)
-                if made != nil { try admitLargeRead(from: call.connection) }
+                if made != nil { try limiter.admitLargeRead(from: call.connection) }
                 (rest, bytes) = (made, output.count - start)
             } catch {
                 failure = error
@@ -88,27 +109,9 @@ extension ClientAPI {
             return rest == nil
         }
         if isLarge { longReads.noteAnswered(bytes) }
-        if let rest { longReads.begin(LargeAnswer(self, call, rest)) }
+        if let rest { longReads.begin(LargeAnswer(longReads, call, rest)) }
         if case .call = reply { return }
         reply.began(member.accessLog, answerBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
-    }
-
-    /// The reply's interceptors must already have been notified.
-    func sendLarge(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
-        switch reply {
-        case .call(let call), .noted(let call, _):
-            var isWanted = false
-            server.replyOrFail(call, isLarge: true) { (output) throws(GRPCStatus) in
-                output += beginning
-                isWanted = true
-                return false
-            }
-            if isWanted { longReads.begin(LargeAnswer(self, call, rest)) }
-        case .pieces(let taker): taker.rest(beginning, rest)
-        case .body: longReads.begin(GatheredAnswer(self, reply, beginning, rest))
-        case .told(let told): sendLarge(told.target, beginning, rest)
-        case .nobody: break
-        }
     }
 
     /// A cheap guess based on the usual encoding: a key followed by a range end. Other field orders are valid, and return false.
@@ -141,7 +144,7 @@ extension ClientAPI {
             if caller.isInternal {
                 return try state.answerRange(request, weightMax: weightMax, into: &output)
             } else {
-                return try state.range(request, try identify(caller), weightMax: weightMax, into: &output)
+                return try state.range(request, try state.identify(caller), weightMax: weightMax, into: &output)
             }
         } catch let error as WireError { throw undecodable(error) } catch let error as GRPCStatus { throw error } catch {
             unreachable("\(error)")
@@ -153,26 +156,26 @@ extension ClientAPI {
     private func put(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
         do throws(GRPCStatus) {
             let put = try CheckedPut(message)
-            let identity = try identify(caller)
+            let identity = try state.identify(caller)
             try state.auth.check(identity, .write, key: put.request.key, rangeEnd: message.extracting(first: 0))
-            try spend(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
-            if !member.quotas.isEmpty, let promised = try promiseRoom(member.quotas.growth(ofPut: put.request, state.kv), reply) {
+            try member.spend(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
+            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofPut: put.request, state.kv), reply) {
                 return member.propose(put.checked, identity: identity, promised)
             }
             member.propose(put.checked, identity: identity, reply)
         } catch {
-            refuse(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
         }
     }
 
     private func deleteRange(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
         do throws(GRPCStatus) {
             let delete = try CheckedDelete(message)
-            let identity = try identify(caller)
+            let identity = try state.identify(caller)
             try state.authoriseDeleteRange(delete.request, identity)
             member.propose(delete.checked, identity: identity, reply)
         } catch {
-            refuse(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
         }
     }
 
@@ -180,20 +183,20 @@ extension ClientAPI {
     private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: SettledCompares? = nil) {
         do throws(GRPCStatus) {
             guard let read = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) else {
-                let plain = try decode(TxnRequest.self, message).encoded()
+                let plain = try decodeRequest(TxnRequest.self, message).encoded()
                 return txn(caller, plain.rawSpan, reply, isSettled: isSettled)
             }
-            let identity = try identify(caller)
+            let identity = try state.identify(caller)
             let facts = read.facts
             if facts.isReadOnly, !isSettled, !member.readsAtOnce, !facts.isSerializable {
                 try state.authoriseTxn(message, identity, atApply: false)
-                return later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
             if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
                 state.keysVisited(byTxn: message) >= LongEntry.keysMin
             {
                 try state.authoriseTxn(message, identity, atApply: false)
-                let work = try LongCompares(self, reply.call ?? caller.call, message) { [unowned self] message, compares in
+                let work = try LongCompares(member, waiters, reply.call ?? caller.call, message) { [unowned self] message, compares in
                     txn(caller, message, reply, isSettled: isSettled, compares: compares)
                 }
                 return longReads.resume(work)
@@ -204,26 +207,20 @@ extension ClientAPI {
                 }
             }
             try state.checkTxnProposal(message, identity, facts, compares: compares)
-            try spend(read.facts.cost)
+            try member.spend(read.facts.cost)
             // Members of etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all others refuse, so it stays out of the log.
             if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
                 if isSettled || member.readsAtOnce { throw EtcdError.noSpace }
                 // The alarm may have been disarmed at another member.
-                return later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
             }
-            if !member.quotas.isEmpty, let promised = try promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
+            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
                 return member.propose(read.checked, identity: identity, promised)
             }
             member.propose(read.checked, identity: identity, reply)
         } catch {
-            refuse(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
         }
     }
 
-    /// Refuses a write that would exceed the quota. The first refusal raises the alarm.
-    func spend(_ cost: Int) throws(GRPCStatus) {
-        guard cost > 0, !member.hasRoom(for: cost) else { return }
-        member.raiseNoSpace()
-        throw EtcdError.noSpace
-    }
 }

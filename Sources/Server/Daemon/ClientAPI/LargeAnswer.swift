@@ -7,7 +7,7 @@ import StateMachine
 import Transport
 
 final class LargeAnswer: LongRead, AnswerSource {
-    private unowned let api: ClientAPI
+    private unowned let longReads: LongReads
     private let call: Call
     /// Nil once the response is complete.
     private var pieces: AnswerPieces?
@@ -15,15 +15,15 @@ final class LargeAnswer: LongRead, AnswerSource {
     /// The client has consumed most of what was sent.
     private var hasRoom = false
 
-    init(_ api: ClientAPI, _ call: Call, _ rest: AnswerRest) {
-        self.api = api
+    init(_ longReads: LongReads, _ call: Call, _ rest: AnswerRest) {
+        self.longReads = longReads
         self.call = call
-        pieces = AnswerPieces(api, rest, for: self)
-        api.server.follow(call, self)
+        pieces = AnswerPieces(longReads, rest, for: self)
+        longReads.server.follow(call, self)
     }
 
     var connection: Int32 { call.connection }
-    var queuedBytes: Int { api.server.queuedBytes(call) }
+    var queuedBytes: Int { longReads.server.queuedBytes(call) }
     var revision: Int64? { pieces?.rest.revision }
 
     func goOn() -> Bool {
@@ -31,7 +31,7 @@ final class LargeAnswer: LongRead, AnswerSource {
         do throws(GRPCStatus) {
             if !isAnnounced, try !announce(pieces) { return true }
             if hasRoom { try sendNext(pieces) }
-            try pieces.readAhead(weightMax: api.longReads.pieceWeight)
+            try pieces.readAhead(weightMax: longReads.pieceWeight)
         } catch { fail(error) }
         return false
     }
@@ -39,10 +39,10 @@ final class LargeAnswer: LongRead, AnswerSource {
     /// False while the size is not known yet.
     private func announce(_ pieces: AnswerPieces) throws(GRPCStatus) -> Bool {
         guard try pieces.measure() else { return false }
-        let size = api.server.queuedBytes(call) - GRPCFraming.headerSize + pieces.rest.bytesLeft
+        let size = longReads.server.queuedBytes(call) - GRPCFraming.headerSize + pieces.rest.bytesLeft
         guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
         isAnnounced = true
-        api.server.announceRest(call, bytes: pieces.rest.bytesLeft)
+        longReads.server.announceRest(call, bytes: pieces.rest.bytesLeft)
         return true
     }
 
@@ -51,10 +51,10 @@ final class LargeAnswer: LongRead, AnswerSource {
         hasRoom = false
         let isLast = pieces.isFinished
         if isLast && pieces.rest.bytesLeft != 0 {
-            api.member.warn("size of a large response differs from its announced size", [("difference", "\(pieces.rest.bytesLeft)")])
+            longReads.member.warn("size of a large response differs from its announced size", [("difference", "\(pieces.rest.bytesLeft)")])
             throw GRPCStatus(.internal, "the response was corrupted while it was being built")
         }
-        try api.server.appendRest(call) { (output) throws(GRPCStatus) in
+        try longReads.server.appendRest(call) { (output) throws(GRPCStatus) in
             // Usually the previous chunk has been sent completely, so the buffers can be swapped.
             if output.isEmpty { swap(&output, &piece) } else { output += piece }
             return isLast
@@ -73,13 +73,13 @@ final class LargeAnswer: LongRead, AnswerSource {
 
     private func fail(_ status: GRPCStatus) {
         end()
-        api.server.finish(call, status)
+        longReads.server.finish(call, status)
     }
 
     private func end() {
         guard pieces != nil else { return }
         // Compactions no longer have to keep this revision.
         pieces = nil
-        api.longReads.end(self)
+        longReads.end(self)
     }
 }

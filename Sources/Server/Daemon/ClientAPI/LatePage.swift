@@ -11,18 +11,18 @@ final class LatePage: SlicedWork {
     /// Smaller ranges are cheaper to serve than to defer.
     private static let pairsMin = 64
 
-    private unowned let api: ClientAPI
+    private unowned let service: KVService
     private let caller: Caller
     private let message: Bytes
     private let reply: Reply
 
     /// Returns nil if the range is too small to defer, or if too many bytes are waiting already.
-    init?(_ api: ClientAPI, _ caller: Caller, _ message: RawSpan, _ reply: Reply) {
-        guard reply.call != nil, api.waitingBytes + message.byteCount <= ClientAPI.waitingBytesMax,
-            api.state.keysVisited(byRange: message) >= LatePage.pairsMin
+    init?(_ service: KVService, _ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        guard reply.call != nil, service.waiters.waitingBytes + message.byteCount <= AppliedIndexWaiters.waitingBytesMax,
+            service.member.state.keysVisited(byRange: message) >= LatePage.pairsMin
         else { return nil }
-        api.waitingBytes += message.byteCount
-        self.api = api
+        service.waiters.waitingBytes += message.byteCount
+        self.service = service
         self.caller = caller
         self.message = Bytes(message)
         self.reply = reply
@@ -32,8 +32,8 @@ final class LatePage: SlicedWork {
 
     func goOn() -> Bool {
         let message = message
-        api.waitingBytes -= message.count
-        api.answerNow(caller, message.rawSpan, reply)
+        service.waiters.waitingBytes -= message.count
+        service.answerNow(caller, message.rawSpan, reply)
         return false
     }
 }

@@ -8,33 +8,54 @@ import Protobuf
 import StateMachine
 import Transport
 
-extension ClientAPI {
-    func addLease() {
-        add("/etcdserverpb.Lease/LeaseGrant", for: .user, LeaseGrantRequest.self) {
+final class LeaseService {
+    let member: ReplicaServer
+    let forwarder: LeaderForwarder
+    let longReads: LongReads
+    let limiter: ClientLimiter
+    private let waiters: AppliedIndexWaiters
+    private let scans: Worker
+
+    init(
+        member: ReplicaServer, forwarder: LeaderForwarder, longReads: LongReads, limiter: ClientLimiter, waiters: AppliedIndexWaiters,
+        scans: Worker
+    ) {
+        self.member = member
+        self.forwarder = forwarder
+        self.longReads = longReads
+        self.limiter = limiter
+        self.waiters = waiters
+        self.scans = scans
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.Lease/LeaseGrant", for: .user, LeaseGrantRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
-            try spend(QuotaCost.leaseGrant)
+            try member.spend(QuotaCost.leaseGrant)
             var request = request
             if request.id == 0 { request.id = freshLeaseID() }
             member.propose(request, identity: identity, reply)
         }
-        add("/etcdserverpb.Lease/LeaseRevoke", for: .user, LeaseRevokeRequest.self) {
+        methods.add("/etcdserverpb.Lease/LeaseRevoke", for: .user, LeaseRevokeRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             try state.authoriseLeaseRevoke(LeaseID(request.id), identity)
             member.propose(request, identity: identity, reply)
         }
-        add("/etcdserverpb.Lease/LeaseTimeToLive") { [unowned self] caller, message, reply in
-            failing(reply) { () throws(GRPCStatus) in
-                let identity = try identify(caller)
+        methods.add("/etcdserverpb.Lease/LeaseTimeToLive") { [unowned self] caller, message, reply in
+            member.failing(reply) { () throws(GRPCStatus) in
+                let identity = try state.identify(caller)
                 try state.auth.checkUser(identity)
-                let request = try decode(LeaseTimeToLiveRequest.self, message)
-                TimeToLiveCall(api: self, request: request, caller: caller, reply: reply).start()
+                let request = try decodeRequest(LeaseTimeToLiveRequest.self, message)
+                TimeToLiveCall(service: self, request: request, caller: caller, reply: reply).start()
             }
         }
-        add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self, freshness: .linearizable) {
+        methods.add("/etcdserverpb.Lease/LeaseLeases", for: .user, LeaseLeasesRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
             let readable = try state.auth.restriction(identity, .read)
             member.betweenEntries { [unowned self] in
-                let (header, listing) = (header(), state.lessor.listing)
+                let (header, listing) = (state.responseHeader, state.lessor.listing)
                 list(state.lessor.count) { () throws(GRPCStatus) in
                     let leases = try listing.ids(forReaderOf: readable).map { LeaseStatus(id: $0.rawValue) }
                     return LeaseLeasesResponse(header: header, leases: leases).encoded()
@@ -43,7 +64,7 @@ extension ClientAPI {
                 }
             }
         }
-        add(stream: "/etcdserverpb.Lease/LeaseKeepAlive") { [unowned self] caller, outlet in
+        methods.add(stream: "/etcdserverpb.Lease/LeaseKeepAlive") { [unowned self] caller, outlet in
             KeepAliveStream(self, caller, outlet)
         }
     }
@@ -54,9 +75,11 @@ extension ClientAPI {
     /// The response without the keys, after a linearizable read. Nil when the lease exists and this member is not the leader.
     func timeToLive(_ id: LeaseID) -> LeaseTimeToLiveResponse? {
         guard let times = state.lessor.timeToLive(id, now: state.clock.now) else {
-            return LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: -1)
+            return LeaseTimeToLiveResponse(header: state.responseHeader, id: id.rawValue, ttl: -1)
         }
-        return times.remaining.map { LeaseTimeToLiveResponse(header: header(), id: id.rawValue, ttl: $0, grantedTTL: times.granted) }
+        return times.remaining.map {
+            LeaseTimeToLiveResponse(header: state.responseHeader, id: id.rawValue, ttl: $0, grantedTTL: times.granted)
+        }
     }
 
     /// Encodes a list of `count` leases or keys. A long list is encoded on the scan thread.
@@ -65,18 +88,18 @@ extension ClientAPI {
     ) {
         guard count > Self.listedAtOnceMax else { return done(Result(catching: make)) }
         // Lists may use only half of the budget; the remainder is reserved for waiting reads.
-        guard waitingBytes < ClientAPI.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
-        let bytes = min(16 * count, ClientAPI.waitingBytesMax / 4)
-        waitingBytes += bytes
-        scans.run(member.loop, { Result(catching: make) }) { [tether] answer in
-            tether.owner?.waitingBytes -= bytes
+        guard waiters.waitingBytes < AppliedIndexWaiters.waitingBytesMax / 2 else { return done(.failure(EtcdError.tooManyRequests)) }
+        let bytes = min(16 * count, AppliedIndexWaiters.waitingBytesMax / 4)
+        waiters.waitingBytes += bytes
+        scans.run(member.loop, { Result(catching: make) }) { [waiters] answer in
+            waiters.waitingBytes -= bytes
             done(answer)
         }
     }
 
     /// Renews a lease through the leader. The response's TTL is 0 when the lease does not exist.
     func forwardRenewal(_ id: LeaseID, ifElected: @escaping () -> Void, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
-        forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded(), ifElected: ifElected) { result in
+        forwarder.forward("/leases", body: LeaseKeepAliveRequest(id: id.rawValue).encoded(), ifElected: ifElected) { result in
             done(
                 result.flatMap { answer in
                     if answer.status == 404 { return .success(0) }
@@ -86,6 +109,13 @@ extension ClientAPI {
                     return .success(response.ttl)
                 })
         }
+    }
+
+    /// Keeps the lease alive once if `identity` may do so. If the lease does not exist, its next use will show it.
+    func touch(_ lease: LeaseID, _ identity: Identity) {
+        guard lease != .none else { return }
+        do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
+        if member.isLeader { _ = member.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
     }
 
     /// Returns a positive id that is not in use.
@@ -105,7 +135,7 @@ final class KeepAliveStream: ServiceStream {
     /// How often the revocation of an expired lease is polled.
     private static let pollInterval: UInt64 = 20_000_000
 
-    private let api: ClientAPI
+    private let service: LeaseService
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var waiting: ArraySlice<LeaseID> = []
@@ -114,8 +144,8 @@ final class KeepAliveStream: ServiceStream {
     private var isBusy = false
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ service: LeaseService, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.service = service
         self.caller = caller
         self.outlet = outlet
     }
@@ -125,10 +155,12 @@ final class KeepAliveStream: ServiceStream {
         do {
             let request = try LeaseKeepAliveRequest(decoding: message)
             let id = LeaseID(request.id)
-            if api.state.auth.isEnabled { try api.state.authoriseLeaseRenewal(id, try api.identify(caller)) }
-            if waiting.isEmpty, api.member.readsAtOnce, case .renewed(let ttl, _) = api.member.renew(id) { return answer(id, ttl) }
+            if service.member.state.auth.isEnabled {
+                try service.member.state.authoriseLeaseRenewal(id, try service.member.state.identify(caller))
+            }
+            if waiting.isEmpty, service.member.readsAtOnce, case .renewed(let ttl, _) = service.member.renew(id) { return answer(id, ttl) }
             guard waiting.count < Self.waitingMax else { throw EtcdError.tooManyRequests }
-            api.member.extend(id)
+            service.member.extend(id)
             waiting.append(id)
             if !isBusy { resume() }
         } catch let error as GRPCStatus { end(error) } catch { end(EtcdError.undecodableRequest("\(error)")) }
@@ -137,9 +169,9 @@ final class KeepAliveStream: ServiceStream {
     private func resume() {
         isBusy = !waiting.isEmpty
         guard !isOver, let first = waiting.first else { return hasEnded ? end(.ok) : () }
-        guard api.member.isLeader else { return forward(first) }
+        guard service.member.isLeader else { return forward(first) }
         let count = waiting.count
-        api.member.linearizableAcrossElections { [weak self] failure in
+        service.member.linearizableAcrossElections { [weak self] failure in
             if let failure { self?.end(failure) } else { self?.renewAsLeader(count) }
         }
     }
@@ -147,12 +179,12 @@ final class KeepAliveStream: ServiceStream {
     /// `count`: how many of the waiting requests had arrived before the read.
     private func renewAsLeader(_ count: Int) {
         for id in Array(waiting.prefix(count)) where !isOver {
-            switch api.member.renew(id) {
+            switch service.member.renew(id) {
             case .renewed(let ttl, _): answer(id, ttl)
             case .unknown: answer(id, 0)
             case .notLeader, .expiring:
                 // The revocation may also be lost with the leadership, so there is no event to wait for.
-                api.member.loop.schedule(after: Self.pollInterval) { [weak self] in self?.resume() }
+                service.member.loop.schedule(after: Self.pollInterval) { [weak self] in self?.resume() }
                 return
             }
             waiting.removeFirst()
@@ -161,7 +193,7 @@ final class KeepAliveStream: ServiceStream {
     }
 
     private func forward(_ id: LeaseID) {
-        api.forwardRenewal(id, ifElected: { [weak self] in self?.resume() }) { [weak self] result in
+        service.forwardRenewal(id, ifElected: { [weak self] in self?.resume() }) { [weak self] result in
             guard let self, !isOver else { return }
             switch result {
             case .failure(let status): return end(status)
@@ -174,7 +206,7 @@ final class KeepAliveStream: ServiceStream {
 
     private func answer(_ id: LeaseID, _ ttl: Int64) {
         _ = outlet.send { output in
-            api.state.appendHeader(to: &output)
+            service.member.state.appendHeader(to: &output)
             output.appendWire(2, id.rawValue)
             output.appendWire(3, ttl)
         }

@@ -6,25 +6,36 @@ import Protobuf
 import StateMachine
 import Transport
 
-extension ClientAPI {
-    func addLock() {
-        add("/v3lockpb.Lock/Lock", LockRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
-            LockWaiter(self, try begin(caller, lease: request.lease), request, reply).start()
+final class LockService {
+    private let member: ReplicaServer
+    private let server: GRPCServer
+    private let client: LocalClient
+
+    init(member: ReplicaServer, server: GRPCServer, client: LocalClient) {
+        self.member = member
+        self.server = server
+        self.client = client
+    }
+
+    func register(in methods: MethodTable) {
+        methods.add("/v3lockpb.Lock/Lock", LockRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            LockWaiter(client, server, try client.begin(caller, lease: request.lease), request, reply).start()
         }
-        add("/v3lockpb.Lock/Unlock", UnlockRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+        methods.add("/v3lockpb.Lock/Unlock", UnlockRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
             guard !request.key.isEmpty else { throw EtcdError.lockEmptyKey }
             var delete = DeleteRangeRequest()
             delete.key = request.key
-            local("/etcdserverpb.KV/DeleteRange", delete, caller, DeleteRangeResponse.self) { [unowned self] result in
+            client.call("/etcdserverpb.KV/DeleteRange", delete, caller, DeleteRangeResponse.self) { [unowned self] result in
                 member.respond(
-                    reply, result.map { UnlockResponse(header: $0.header).encoded() }.mapError(ClientAPI.asUnknown))
+                    reply, result.map { UnlockResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
             }
         }
     }
 }
 
 final class LockWaiter: CallObserver {
-    private let api: ClientAPI
+    private let client: LocalClient
+    private let server: GRPCServer
     private let caller: Caller
     private let request: LockRequest
     private let reply: Reply
@@ -32,37 +43,38 @@ final class LockWaiter: CallObserver {
     private var key: Bytes = []
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
-        self.api = api
+    init(_ client: LocalClient, _ server: GRPCServer, _ caller: Caller, _ request: LockRequest, _ reply: Reply) {
+        self.client = client
+        self.server = server
         self.caller = caller
         self.request = request
         self.reply = reply
     }
 
     func start() {
-        if case .call(let call) = reply { api.server.observe(call, self) }
-        api.leaseOrNew(request.lease, caller) { [self] result in
+        if case .call(let call) = reply { server.observe(call, self) }
+        client.leaseOrNew(request.lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(ClientAPI.asUnknown(status)))
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
             case .success(let lease): enter(lease)
             }
         }
     }
 
     private func enter(_ lease: Int64) {
-        let key = ClientAPI.ownedKey(prefix: request.name, lease: lease)
-        api.putOwned(key, [], lease: lease, caller) { [self] result in
+        let key = LocalClient.ownedKey(prefix: request.name, lease: lease)
+        client.putOwned(key, [], lease: lease, caller) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(ClientAPI.asUnknown(status)))
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
             case .success(let (header, existing)):
                 self.key = key
                 if isOver { return withdraw() }
                 let revision = existing?.createRevision ?? header.revision
                 position = QueuePosition(
-                    api, caller, prefix: request.name + Bytes("/".utf8), revision: revision
+                    client, caller, prefix: request.name + Bytes("/".utf8), revision: revision
                 ) { [self] failure in
                     position = nil
-                    if let failure { return end(.failure(ClientAPI.asUnknown(failure))) }
+                    if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
                     confirm(header, revision)
                 }
             }
@@ -73,9 +85,9 @@ final class LockWaiter: CallObserver {
     private func confirm(_ header: ResponseHeader, _ revision: Int64) {
         var range = RangeRequest()
         range.key = key
-        api.local("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
+        client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
             switch result {
-            case .failure(let status): end(.failure(ClientAPI.asUnknown(status)))
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
             case .success(let response):
                 guard response.kvs.first?.createRevision == revision else { return end(.failure(EtcdError.sessionExpired)) }
                 end(.success(LockResponse(header: header, key: key).encoded()))
@@ -86,7 +98,7 @@ final class LockWaiter: CallObserver {
     private func end(_ result: Result<Bytes, GRPCStatus>) {
         guard !isOver else { return }
         isOver = true
-        api.member.respond(reply, result)
+        client.member.respond(reply, result)
     }
 
     func cancelled(_ call: Call) {
@@ -100,6 +112,6 @@ final class LockWaiter: CallObserver {
     private func withdraw() {
         var delete = DeleteRangeRequest()
         delete.key = key
-        api.local("/etcdserverpb.KV/DeleteRange", delete, caller, DeleteRangeResponse.self) { _ in }
+        client.call("/etcdserverpb.KV/DeleteRange", delete, caller, DeleteRangeResponse.self) { _ in }
     }
 }

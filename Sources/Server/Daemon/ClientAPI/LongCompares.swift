@@ -8,16 +8,21 @@ import Transport
 final class LongCompares: SlicedWork {
     private static let keysAtATime = 300
 
-    private unowned let api: ClientAPI
+    private unowned let member: ReplicaServer
+    private unowned let waiters: AppliedIndexWaiters
     private let message: Bytes
     private let compares: SettledCompares
     private let done: (RawSpan, SettledCompares) -> Void
     let connection: Int32
 
-    init(_ api: ClientAPI, _ call: Call?, _ message: RawSpan, _ done: @escaping (RawSpan, SettledCompares) -> Void) throws(GRPCStatus) {
-        guard api.waitingBytes + message.byteCount <= ClientAPI.waitingBytesMax else { throw EtcdError.tooManyRequests }
-        api.waitingBytes += message.byteCount
-        self.api = api
+    init(
+        _ member: ReplicaServer, _ waiters: AppliedIndexWaiters, _ call: Call?, _ message: RawSpan,
+        _ done: @escaping (RawSpan, SettledCompares) -> Void
+    ) throws(GRPCStatus) {
+        guard waiters.waitingBytes + message.byteCount <= AppliedIndexWaiters.waitingBytesMax else { throw EtcdError.tooManyRequests }
+        waiters.waitingBytes += message.byteCount
+        self.member = member
+        self.waiters = waiters
         self.message = Bytes(message)
         self.done = done
         compares = SettledCompares(self.message)
@@ -25,9 +30,9 @@ final class LongCompares: SlicedWork {
     }
 
     func goOn() -> Bool {
-        guard compares.step(api.state.kv, budget: Self.keysAtATime) else { return true }
+        guard compares.step(member.state.kv, budget: Self.keysAtATime) else { return true }
         let message = message
-        api.waitingBytes -= message.count
+        waiters.waitingBytes -= message.count
         done(message.rawSpan, compares)
         return false
     }

@@ -6,6 +6,7 @@
 //
 // Compaction preserves the revisions that a read still needs, so a stalled read is aborted when a compaction waits for it.
 
+import GRPC
 import Linux
 import MVCC
 import Primitives
@@ -26,6 +27,12 @@ protocol LongRead: SlicedWork {
     var revision: Int64? { get }
     /// Ends the read, because a compaction has waited long enough.
     func giveUp()
+    /// Whether the read counts toward its client's limit of concurrent large reads.
+    var countsTowardLimit: Bool { get }
+}
+
+extension LongRead {
+    var countsTowardLimit: Bool { true }
 }
 
 final class LongReads {
@@ -46,8 +53,8 @@ final class LongReads {
         var queued = 0
     }
 
-    private unowned let member: ReplicaServer
-    private unowned let server: GRPCServer
+    unowned let member: ReplicaServer
+    unowned let server: GRPCServer
     private var open: [ObjectIdentifier: Open] = [:]
     /// Runnable work by connection. Connections are served round-robin.
     private var ready: [Int32: Deque<any SlicedWork>] = [:]
@@ -113,8 +120,26 @@ final class LongReads {
     /// The number of a client's long reads, across all of its connections.
     func count(of client: PeerIdentity) -> Int {
         open.values.count { read in
-            guard !(read.read is WatchBacklog), let peer = server.peer(ofConnection: read.read.connection) else { return false }
+            guard read.read.countsTowardLimit, let peer = server.peer(ofConnection: read.read.connection) else { return false }
             return peer.commonName == client.commonName && (client.commonName != nil || peer.host == client.host)
+        }
+    }
+
+    /// Sends a large response: its encoded beginning, then the remainder. The reply's interceptors must already have been notified.
+    func send(_ reply: Reply, _ beginning: Bytes, _ rest: AnswerRest) {
+        switch reply {
+        case .call(let call), .noted(let call, _):
+            var isWanted = false
+            server.replyOrFail(call, isLarge: true) { (output) throws(GRPCStatus) in
+                output += beginning
+                isWanted = true
+                return false
+            }
+            if isWanted { begin(LargeAnswer(self, call, rest)) }
+        case .pieces(let taker): taker.rest(beginning, rest)
+        case .body: begin(GatheredAnswer(self, reply, beginning, rest))
+        case .told(let told): send(told.target, beginning, rest)
+        case .nobody: break
         }
     }
 

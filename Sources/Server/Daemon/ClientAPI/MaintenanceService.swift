@@ -11,43 +11,53 @@ import StateMachine
 import Telemetry
 import Transport
 
-extension ClientAPI {
-    func addMaintenance() {
-        add("/etcdserverpb.Maintenance/Alarm", for: .user, AlarmRequest.self) {
+final class MaintenanceService {
+    private let member: ReplicaServer
+    private let scans: Worker
+
+    init(member: ReplicaServer, scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.Maintenance/Alarm", for: .user, AlarmRequest.self) {
             [unowned self] (identity, request, reply) throws(GRPCStatus) in
             if request.action != .get { try state.auth.checkAdmin(identity) }
             // An alarm request without a member and a type has no effect in any release, and would crash a 3.4 member.
-            guard request.isMeaningful else { return answer(reply, AlarmResponse(header: header())) }
+            guard request.isMeaningful else { return member.respond(reply, with: AlarmResponse(header: state.responseHeader)) }
             member.propose(request, identity: identity, reply)
         }
-        add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
+        methods.add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
-            answer(reply, status())
+            member.respond(reply, with: status())
         }
-        add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
+        methods.add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
             member.defragment { [unowned self] error in
                 member.respond(reply, error.map { .failure(GRPCStatus(.unknown, "\($0)")) } ?? .success(DefragmentResponse().encoded()))
             }
         }
-        add("/etcdserverpb.Maintenance/Hash", for: .administrator, HashRequest.self) {
+        methods.add("/etcdserverpb.Maintenance/Hash", for: .administrator, HashRequest.self) {
             [unowned self] (_, _, reply) throws(GRPCStatus) in
             let times = member.families?.mvcc.hashDurationSeconds
             hash(0, times, reply) { [unowned self] result in
-                HashResponse(header: header(), hash: result.hash).encoded()
+                HashResponse(header: state.responseHeader, hash: result.hash).encoded()
             }
         }
-        add("/etcdserverpb.Maintenance/HashKV", for: .administrator, HashKVRequest.self) {
+        methods.add("/etcdserverpb.Maintenance/HashKV", for: .administrator, HashKVRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             let times = member.families?.mvcc.hashRevDurationSeconds
             hash(request.revision, times, reply) { [unowned self] result in
                 HashKVResponse(
-                    header: header(), hash: result.hash, compactRevision: result.compactRevision,
+                    header: state.responseHeader, hash: result.hash, compactRevision: result.compactRevision,
                     hashRevision: result.revision
                 ).encoded()
             }
         }
-        add("/etcdserverpb.Maintenance/MoveLeader", for: .administrator, MoveLeaderRequest.self) {
+        methods.add("/etcdserverpb.Maintenance/MoveLeader", for: .administrator, MoveLeaderRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             guard member.isLeader else { throw EtcdError.notLeader }
             guard let target = state.membership[MemberID(request.targetID)], !target.isLearner else {
@@ -57,18 +67,28 @@ extension ClientAPI {
                 member.respond(reply, result.map { MoveLeaderResponse().encoded() })
             }
         }
-        add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
+        methods.add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             try downgrade(request, reply)
         }
-        add(stream: "/etcdserverpb.Maintenance/Snapshot") { [unowned self] caller, outlet in
-            SnapshotStream(self, caller, outlet)
+        methods.add(stream: "/etcdserverpb.Maintenance/Snapshot") { [unowned self] caller, outlet in
+            SnapshotStream(member, scans, caller, outlet)
         }
     }
 
+    /// The versions of this server, of the cluster, and of the store.
+    var versions: String {
+        let cluster = state.membership.version.map { "\($0)" } ?? "not_decided"
+        let storage = member.level.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
+        return "{\"etcdserver\":\"\(member.serverVersion)\",\"etcdcluster\":\"\(cluster)\"\(storage)}"
+    }
+
+    /// Follows the cluster's version. Up to 3.5 a store does not record its own, and is reported as 3.5.
+    var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? Level.v3_5.version)" } }
+
     func status() -> StatusResponse {
         var response = StatusResponse()
-        response.header = header()
+        response.header = state.responseHeader
         response.version = member.serverVersion
         response.dbSize = Int64(member.store.allocatedBytes)
         response.dbSizeInUse = Int64(member.store.usedBytes)
@@ -132,7 +152,7 @@ extension ClientAPI {
                 done(.success(result))
             } else {
                 let next = job
-                member.loop.schedule(after: 0) { [tether] in tether.owner?.continueHash(next, kv, done) }
+                member.loop.schedule(after: 0) { [weak self] in self?.continueHash(next, kv, done) }
             }
         } catch { done(.failure(GRPCStatus(error))) }
     }
@@ -149,13 +169,13 @@ extension ClientAPI {
                 throw EtcdError.invalidDowngradeTargetVersion
             }
             guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }
-            let answer = DowngradeResponse(header: header(), version: member.level.shown(current))
-            guard request.action == .enable else { return self.answer(reply, answer) }
+            let answer = DowngradeResponse(header: state.responseHeader, version: member.level.shown(current))
+            guard request.action == .enable else { return member.respond(reply, with: answer) }
             setDowngrade(enabled: true, "\(target.release)", reply, answer)
         case .cancel:
             let version = state.membership.version.map { member.level.shown($0) } ?? ""
-            let answer = DowngradeResponse(header: header(), version: version)
-            guard state.membership.downgrade.isEnabled else { return self.answer(reply, answer) }
+            let answer = DowngradeResponse(header: state.responseHeader, version: version)
+            guard state.membership.downgrade.isEnabled else { return member.respond(reply, with: answer) }
             setDowngrade(enabled: false, "", reply, answer)
         default: throw EtcdError.unknownMethod
         }

@@ -7,9 +7,17 @@ import Protobuf
 import StateMachine
 import Telemetry
 
-extension ClientAPI {
-    func addQuotas() {
-        add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
+final class QuotaService {
+    private let member: ReplicaServer
+
+    init(member: ReplicaServer) {
+        self.member = member
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
             [unowned self] (identity, _, reply) throws(GRPCStatus) in
             // A user only sees the quotas of prefixes that they may read.
             let seen = member.quotas.quotas.filter { quota in
@@ -18,9 +26,9 @@ extension ClientAPI {
                 } catch { return false }
                 return true
             }
-            answer(
+            member.respond(
                 reply,
-                CoveyPB.QuotasResponse(
+                with: CoveyPB.QuotasResponse(
                     quotas: seen.map { CoveyPB.Quota(prefix: $0.prefix, limit: Int64($0.limit), used: Int64($0.used)) },
                     ignored: state.auth.allowsEverything(identity, .read) ? member.quotas.ignored : []))
         }

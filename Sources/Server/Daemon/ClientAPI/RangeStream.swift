@@ -7,7 +7,9 @@ import Protobuf
 import StateMachine
 
 final class RangeStream: ServiceStream, LongRead {
-    private let api: ClientAPI
+    private let member: ReplicaServer
+    private let longReads: LongReads
+    private let limiter: ClientLimiter
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var pieces: AnswerPieces?
@@ -23,8 +25,10 @@ final class RangeStream: ServiceStream, LongRead {
 
     private static let queuedMax = 256 << 10
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ member: ReplicaServer, _ longReads: LongReads, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.member = member
+        self.longReads = longReads
+        self.limiter = limiter
         self.caller = caller
         self.outlet = outlet
     }
@@ -33,7 +37,7 @@ final class RangeStream: ServiceStream, LongRead {
     var queuedBytes: Int { outlet.queuedBytes }
     var revision: Int64? { pieces?.rest.revision }
     /// The weight of one message; see `RangeOptions.weight`.
-    private var pieceWeight: Int { min(outlet.pieceBytes, api.longReads.pieceWeight) }
+    private var pieceWeight: Int { min(outlet.pieceBytes, longReads.pieceWeight) }
 
     func message(_ message: RawSpan) {
         guard !hasStarted else { return }
@@ -50,11 +54,11 @@ final class RangeStream: ServiceStream, LongRead {
             {
                 throw GRPCStatus(.unimplemented, "RangeStream does not support revision filters")
             }
-            if request.serializable || api.member.readsAtOnce { return try begin(request, options) }
+            if request.serializable || member.readsAtOnce { return try begin(request, options) }
             // An unauthenticated caller must not be able to trigger a ReadIndex request.
-            if api.state.auth.isEnabled, try api.identify(caller) == .anonymous { throw EtcdError.userEmpty }
+            if member.state.auth.isEnabled, try member.state.identify(caller) == .anonymous { throw EtcdError.userEmpty }
             let copy = Bytes(message)
-            api.member.linearizable { [weak self] failure in
+            member.linearizable { [weak self] failure in
                 guard let self, !isOver else { return }
                 if let failure { return end(failure) }
                 do { try begin(try RangeRequestView(decoding: copy.rawSpan), options) } catch { self.failed(error) }
@@ -63,22 +67,22 @@ final class RangeStream: ServiceStream, LongRead {
     }
 
     private func begin(_ request: borrowing RangeRequestView, _ options: RangeOptions) throws {
-        try api.state.authoriseRange(request, try api.identify(caller))
+        try member.state.authoriseRange(request, try member.state.identify(caller))
         if options.countOnly || options.target != .key { return try answerInOne(request) }
-        try api.admitLargeRead(from: connection)
-        shownRevision = api.state.kv.visibleRevision
-        let rest = AnswerRest(try api.state.kv.openRange(request.key, request.rangeEnd, options))
+        try limiter.admitLargeRead(from: connection)
+        shownRevision = member.state.kv.visibleRevision
+        let rest = AnswerRest(try member.state.kv.openRange(request.key, request.rangeEnd, options))
         // The size of one message decides how many keys the next has.
-        pieces = AnswerPieces(api, rest, for: self, aheadMax: 1)
-        api.longReads.begin(self)
+        pieces = AnswerPieces(longReads, rest, for: self, aheadMax: 1)
+        longReads.begin(self)
     }
 
     /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
     private func answerInOne(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
         var body: Bytes = []
-        if let rest = try api.state.answerRange(request, weightMax: pieceWeight, into: &body) {
-            try api.admitLargeRead(from: connection)
-            single = AnswerInParts(api, outlet, body, rest) { [weak self] in self?.end($0) }
+        if let rest = try member.state.answerRange(request, weightMax: pieceWeight, into: &body) {
+            try limiter.admitLargeRead(from: connection)
+            single = AnswerInParts(longReads, outlet, body, rest) { [weak self] in self?.end($0) }
         } else if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil {
             end(.ok)
         }
@@ -94,8 +98,8 @@ final class RangeStream: ServiceStream, LongRead {
         guard !isOver, let pieces else { return false }
         let pairs = pieces.take()
         if let bytes = pairs?.count {
-            if bytes < api.member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
-            if bytes > api.member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
+            if bytes < member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
+            if bytes > member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
         }
         do throws(GRPCStatus) { try pieces.readAhead(weightMax: pieceWeight, keysMax: keysMax) } catch {
             end(error)
@@ -105,7 +109,7 @@ final class RangeStream: ServiceStream, LongRead {
         // The last chunk ends with `more` and `count`.
         var head = RangeResponse()
         if pieces.isFinished {
-            head.header = api.header()
+            head.header = member.state.responseHeader
             head.header?.revision = shownRevision
         }
         let start = head.encoded()
@@ -141,13 +145,13 @@ final class RangeStream: ServiceStream, LongRead {
         // Compactions no longer have to keep this revision.
         pieces = nil
         single.take()?.cancel()
-        api.longReads.end(self)
+        longReads.end(self)
     }
 
     func writable() {
         single?.writable()
         guard waitsForRoom, !isOver else { return }
         waitsForRoom = false
-        api.longReads.resume(self)
+        longReads.resume(self)
     }
 }

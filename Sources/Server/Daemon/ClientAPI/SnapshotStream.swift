@@ -13,7 +13,8 @@ final class SnapshotStream: ServiceStream {
     private static let pieceBytes = 32 * 1024
     private static let piecesAhead = 32
 
-    private let api: ClientAPI
+    private let member: ReplicaServer
+    private let scans: Worker
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var producer: SnapshotProducer?
@@ -23,8 +24,9 @@ final class SnapshotStream: ServiceStream {
     /// Runs while the client's send queue is full. If it fires before the client reads more, the stream fails.
     private var patience: TimerID?
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ member: ReplicaServer, _ scans: Worker, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.member = member
+        self.scans = scans
         self.caller = caller
         self.outlet = outlet
     }
@@ -32,10 +34,10 @@ final class SnapshotStream: ServiceStream {
     func message(_ message: RawSpan) {
         guard !hasStarted else { return }
         hasStarted = true
-        do throws(GRPCStatus) { _ = try api.requireAdmin(caller) } catch { return end(error) }
-        api.member.whenStored { [weak self] in
+        do throws(GRPCStatus) { _ = try member.state.requireAdmin(caller) } catch { return end(error) }
+        member.whenStored { [weak self] in
             guard let self, !isOver else { return }
-            producer = SnapshotProducer(api)
+            producer = SnapshotProducer(member, scans)
             startedAt = Linux.Clock.monotonic()
             more()
         }
@@ -53,7 +55,7 @@ final class SnapshotStream: ServiceStream {
         case .failure(let error): end(GRPCStatus(.internal, "cannot read the store: \(error)"))
         case .success(let pieces):
             // The stores of 3.5 have no version.
-            let version = api.state.membership.version?.storageVersion.map { "\($0)" } ?? ""
+            let version = member.state.membership.version?.storageVersion.map { "\($0)" } ?? ""
             var queued = 0
             for piece in pieces {
                 var response = SnapshotResponse()
@@ -72,16 +74,16 @@ final class SnapshotStream: ServiceStream {
 
     private func waitForClient() {
         outlet.notifyWritable()
-        let seconds = api.member.settings.snapshotPatience / 1_000_000_000
-        patience = api.member.loop.schedule(after: api.member.settings.snapshotPatience) { [weak self] in
+        let seconds = member.settings.snapshotPatience / 1_000_000_000
+        patience = member.loop.schedule(after: member.settings.snapshotPatience) { [weak self] in
             guard let self, !isOver else { return }
-            api.member.warn("closing snapshot stream because the client stopped reading", [("waited", "\(seconds)s")])
+            member.warn("closing snapshot stream because the client stopped reading", [("waited", "\(seconds)s")])
             end(GRPCStatus(.deadlineExceeded, "the snapshot was not read for \(seconds) s; request it again"))
         }
     }
 
     private func stopWaiting() {
-        if let patience { api.member.loop.cancel(patience) }
+        if let patience { member.loop.cancel(patience) }
         patience = nil
     }
 
@@ -95,7 +97,7 @@ final class SnapshotStream: ServiceStream {
 
     func cancelled() {
         if !isOver, startedAt > 0 {
-            api.member.families?.disk.backendSnapshotDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - startedAt)
+            member.families?.disk.backendSnapshotDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - startedAt)
         }
         isOver = true
         stopWaiting()
@@ -123,14 +125,18 @@ final class SnapshotProducer {
     }
 
     private let box = Box()
-    private let api: ClientAPI
+    private let member: ReplicaServer
+    private let scans: Worker
 
-    init(_ api: ClientAPI) { self.api = api }
+    init(_ member: ReplicaServer, _ scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
 
     func pieces(_ count: Int, of bytes: Int, _ done: @escaping (Result<[Piece], StoreError>) -> Void) {
-        let store = api.member.store
+        let store = member.store
         let box = box
-        api.scans.run(api.member.loop, { SnapshotProducer.take(store, box, count, bytes) }, done)
+        scans.run(member.loop, { SnapshotProducer.take(store, box, count, bytes) }, done)
     }
 
     private static func take(_ store: LMDBStore, _ box: Box, _ count: Int, _ bytes: Int) -> Result<[Piece], StoreError> {

@@ -9,7 +9,7 @@ import StateMachine
 import Transport
 
 struct TimeToLiveCall {
-    unowned let api: ClientAPI
+    let service: LeaseService
     let request: LeaseTimeToLiveRequest
     let caller: Caller
     let reply: Reply
@@ -17,9 +17,9 @@ struct TimeToLiveCall {
     private var id: LeaseID { LeaseID(request.id) }
 
     func start() {
-        api.member.linearizableAcrossElections { failure in
-            if let failure { return api.member.respond(reply, .failure(failure)) }
-            if let response = api.timeToLive(id) { finish(response) } else { askLeader() }
+        service.member.linearizableAcrossElections { failure in
+            if let failure { return service.member.respond(reply, .failure(failure)) }
+            if let response = service.timeToLive(id) { finish(response) } else { askLeader() }
         }
     }
 
@@ -27,11 +27,11 @@ struct TimeToLiveCall {
         var asked = LeasePB.LeaseInternalRequest()
         asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
         // A member that has just been elected knows the time only once it has applied the first entry of its term.
-        let restart = { [tether = api.tether] in
-            _ = api.member.loop.schedule(after: 1_000_000) { if tether.owner != nil { start() } }
+        let restart = {
+            _ = service.member.loop.schedule(after: 1_000_000) { start() }
         }
-        api.forward("/leases/internal", body: asked.encoded(), ifElected: restart) { result in
-            api.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
+        service.forwarder.forward("/leases/internal", body: asked.encoded(), ifElected: restart) { result in
+            service.member.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
         }
     }
 
@@ -45,28 +45,28 @@ struct TimeToLiveCall {
 
     private func finish(_ response: LeaseTimeToLiveResponse) {
         guard request.keys, response.ttl >= 0 else { return send(response) }
-        api.member.betweenEntries { api.failing(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+        service.member.betweenEntries { service.member.failing(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
     }
 
     private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {
-        guard let keys = api.state.lessor.keys(of: id) else { return send(LeaseTimeToLiveResponse(id: request.id, ttl: -1)) }
+        guard let keys = service.member.state.lessor.keys(of: id) else { return send(LeaseTimeToLiveResponse(id: request.id, ttl: -1)) }
         // Checked here, so that it covers exactly the keys that are sent.
-        try api.state.authoriseTimeToLive(id, withKeys: true, try api.identify(caller))
+        try service.member.state.authoriseTimeToLive(id, withKeys: true, try service.member.state.identify(caller))
         var response = response
-        guard keys.count > ClientAPI.listedAtOnceMax else {
+        guard keys.count > LeaseService.listedAtOnceMax else {
             response.keys = Array(keys.all)
             return send(response)
         }
-        if let call = reply.call ?? caller.call { try api.admitLargeRead(from: call.connection) }
-        response.header = api.header()
+        if let call = reply.call ?? caller.call { try service.limiter.admitLargeRead(from: call.connection) }
+        response.header = service.member.state.responseHeader
         let beginning = response.encoded()
-        reply.began(api.member.accessLog, answerBytes: beginning.count, nil)
-        api.sendLarge(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
+        reply.began(service.member.accessLog, answerBytes: beginning.count, nil)
+        service.longReads.send(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
     }
 
     private func send(_ response: LeaseTimeToLiveResponse) {
         var response = response
-        response.header = api.header()
-        api.answer(reply, response)
+        response.header = service.member.state.responseHeader
+        service.member.respond(reply, with: response)
     }
 }

@@ -22,7 +22,7 @@ final class WatchBacklog: LongRead {
     /// The memory of an item without its events.
     private static let itemBytes = 256
 
-    private unowned let api: ClientAPI
+    private unowned let longReads: LongReads
     private let outlet: any StreamOutlet
     private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
     /// The memory that the items keep alive.
@@ -36,14 +36,15 @@ final class WatchBacklog: LongRead {
     /// Called when everything was sent, or with the reason why it cannot be.
     private var done: ((GRPCStatus?) -> Void)?
 
-    init(_ api: ClientAPI, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
-        self.api = api
+    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+        self.longReads = longReads
         self.outlet = outlet
         self.done = done
         isWaiting = true
-        api.longReads.begin(self)
+        longReads.begin(self)
     }
 
+    var countsTowardLimit: Bool { false }
     var connection: Int32 { outlet.connection }
     var queuedBytes: Int { outlet.queuedBytes }
     var revision: Int64? { revisions.keys.min() }
@@ -67,7 +68,7 @@ final class WatchBacklog: LongRead {
     func resume() {
         guard !isWaiting, done != nil else { return }
         isWaiting = true
-        api.longReads.resume(self)
+        longReads.resume(self)
     }
 
     func goOn() -> Bool {
@@ -79,7 +80,7 @@ final class WatchBacklog: LongRead {
                 outlet.notifyWritable()
                 return false
             }
-            let pieceBytes = min(outlet.pieceBytes, api.longReads.pieceWeight)
+            let pieceBytes = min(outlet.pieceBytes, longReads.pieceWeight)
             switch events {
             case .none:
                 _ = outlet.send { $0 += head }
@@ -98,8 +99,8 @@ final class WatchBacklog: LongRead {
     private func goOn(with stored: StoredEvents, _ head: Bytes, _ pieceBytes: Int) throws(GRPCStatus) {
         let piece: Bytes
         do throws(KeyValueError) {
-            guard try stored.measure(api.state.kv) else { return }
-            piece = try stored.read(api.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
+            guard try stored.measure(longReads.member.state.kv) else { return }
+            piece = try stored.read(longReads.member.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
         } catch { throw GRPCStatus(.unavailable, "covey: this member restored a snapshot while sending events; retry the watch") }
         let size = head.count + stored.ends[message] - sent
         guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
@@ -138,7 +139,7 @@ final class WatchBacklog: LongRead {
 
     private func end(_ failure: GRPCStatus?) -> Bool {
         (items, revisions) = (Deque(), [:])
-        api.longReads.end(self)
+        longReads.end(self)
         done.take()?(failure)
         return false
     }

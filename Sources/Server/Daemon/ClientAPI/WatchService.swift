@@ -14,7 +14,8 @@ package final class WatchService: WatchSink {
     /// How many bytes may wait on a stream before its watchers are paused.
     static let queueBytesMax = 4 << 20
 
-    private unowned let api: ClientAPI
+    let member: ReplicaServer
+    fileprivate let longReads: LongReads
     /// Indexed by tag. A tag can be reused, because the hub resets it to 0 when it closes the stream. Tag 0 is never assigned.
     private var streams: [WatchStream?] = [nil]
     private var freeTags: [UInt64] = []
@@ -24,7 +25,14 @@ package final class WatchService: WatchSink {
     /// The event bytes copied to streams in the current loop iteration.
     private var copied = (turn: UInt64(0), bytes: 0)
 
-    init(_ api: ClientAPI) { self.api = api }
+    init(member: ReplicaServer, longReads: LongReads) {
+        self.member = member
+        self.longReads = longReads
+    }
+
+    func register(in methods: MethodTable) {
+        methods.add(stream: "/etcdserverpb.Watch/Watch") { [unowned self] caller, outlet in WatchStream(self, caller, outlet) }
+    }
 
     package var streamCount: Int { streams.count - 1 - freeTags.count }
 
@@ -40,7 +48,7 @@ package final class WatchService: WatchSink {
     /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
     func mayCopy(_ bytes: Int) -> Bool {
         if bytes < 4 << 10 { return true }
-        if copied.turn != api.member.loop.turns { copied = (api.member.loop.turns, 0) }
+        if copied.turn != member.loop.turns { copied = (member.loop.turns, 0) }
         copied.bytes += bytes
         return copied.bytes <= 1 << 20
     }
@@ -52,7 +60,7 @@ package final class WatchService: WatchSink {
 
     /// Called when users, roles or authentication itself have changed, so that nobody receives events that they may no longer read.
     func checkPermissions() {
-        guard api.state.auth.isEnabled else { return }
+        guard member.state.auth.isEnabled else { return }
         for tag in streams.indices { streams[tag]?.checkPermissions() }
     }
 
@@ -61,7 +69,7 @@ package final class WatchService: WatchSink {
         guard let start = times.begin(), case .events(let block, _) = delivery.content else { return stream.deliver(delivery) }
         defer {
             let (seconds, weight) = times.end(start)
-            let families = api.member.families?.debugging
+            let families = member.families?.debugging
             families?.serverWatchEventsSeconds.observe(seconds, weight: weight)
             families?.serverWatchSecondsPerEvent.observe(seconds / Double(max(1, block.count)), weight: weight)
         }
@@ -71,19 +79,14 @@ package final class WatchService: WatchSink {
     /// Times `body` without sampling. Only for infrequent operations.
     func measured<Result>(_ family: KeyPath<DebuggingFamilies, Histogram>, _ body: () -> Result) -> Result {
         let start = Linux.Clock.monotonic()
-        defer { api.member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
+        defer { member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
         return body()
     }
 }
 
-extension ClientAPI {
-    func addWatch() {
-        add(stream: "/etcdserverpb.Watch/Watch") { [unowned self] caller, outlet in WatchStream(self, caller, outlet) }
-    }
-}
-
 final class WatchStream: ServiceStream {
-    private let api: ClientAPI
+    private let service: WatchService
+    private let member: ReplicaServer
     private let caller: Caller
     private let outlet: any StreamOutlet
     private var number: WatchHub.StreamNumber
@@ -97,14 +100,15 @@ final class WatchStream: ServiceStream {
     /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
     private var user: Bytes?
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ service: WatchService, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.service = service
+        member = service.member
         self.caller = caller
         self.outlet = outlet
         pieceBytes = outlet.pieceBytes
         number = 0
-        tag = api.watchService.add(self)
-        number = api.member.hub.open(tag: tag)
+        tag = service.add(self)
+        number = member.hub.open(tag: tag)
         scheduleProgress()
     }
 
@@ -122,12 +126,12 @@ final class WatchStream: ServiceStream {
         switch request.requestUnion {
         case .createRequest(let create): self.create(create)
         case .cancelRequest(let cancel):
-            if api.member.hub.cancel(cancel.watchId, on: number) {
+            if member.hub.cancel(cancel.watchId, on: number) {
                 answer {
                     $0.watchId = cancel.watchId; $0.canceled = true
                 }
             }
-        case .progressRequest: api.member.hub.progressRequest(number, api.state.kv, api.watchService)
+        case .progressRequest: member.hub.progressRequest(number, member.state.kv, service)
         case nil: break
         }
     }
@@ -138,11 +142,11 @@ final class WatchStream: ServiceStream {
             try authorise(key: key, rangeEnd: create.rangeEnd)
         } catch { return refuse("\(error)") }
         do throws(WatchError) {
-            let id = try api.member.hub.create(WatcherRequest(create), on: number, api.state.kv)
+            let id = try member.hub.create(WatcherRequest(create), on: number, member.state.kv)
             answer {
                 $0.watchId = id; $0.created = true
             }
-            if api.member.hub.hasLagging { api.member.loop.turnAgain() }
+            if member.hub.hasLagging { member.loop.turnAgain() }
         } catch {
             switch error {
             case .duplicateID: refuse(WatchCancelReason.duplicateID)
@@ -153,10 +157,10 @@ final class WatchStream: ServiceStream {
     }
 
     private func authorise(key: Bytes, rangeEnd: Bytes) throws(GRPCStatus) {
-        let auth = api.state.auth
+        let auth = member.state.auth
         guard auth.isEnabled, !caller.isInternal else { return }
         let identity =
-            if let user { Identity(user: user, authRevision: auth.revision) } else { try api.identify(caller) }
+            if let user { Identity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
         // A signed token may be outdated, which the name alone would no longer show.
         try auth.checkUser(identity)
         user = identity.user
@@ -165,9 +169,9 @@ final class WatchStream: ServiceStream {
 
     func checkPermissions() {
         guard !isOver else { return }
-        for watch in api.member.hub.ranges(number) {
+        for watch in member.hub.ranges(number) {
             do throws(GRPCStatus) { try authorise(key: watch.key, rangeEnd: watch.end) } catch {
-                _ = api.member.hub.cancel(watch.id, on: number)
+                _ = member.hub.cancel(watch.id, on: number)
                 answer {
                     $0.watchId = watch.id
                     $0.canceled = true
@@ -188,14 +192,14 @@ final class WatchStream: ServiceStream {
 
     private func answer(_ fill: (inout WatchResponse) -> Void) {
         var response = WatchResponse()
-        response.header = api.header()
+        response.header = member.state.responseHeader
         fill(&response)
         send(response)
     }
 
     private func send(_ response: WatchResponse) {
         if let backlog { return backlog.add(response.encoded(), .none) }
-        queued = api.watchService.measured(\.serverWatchControlSeconds) { outlet.send { response.append(to: &$0) } ?? 0 }
+        queued = service.measured(\.serverWatchControlSeconds) { outlet.send { response.append(to: &$0) } ?? 0 }
     }
 
     // MARK: Deliveries
@@ -212,7 +216,7 @@ final class WatchStream: ServiceStream {
         case .progress: send(delivery, [], 0..<0, isFragment: false)
         case .compacted(let revision):
             var response = WatchResponse()
-            response.header = api.header(revision: false)
+            response.header = member.state.responseHeaderWithoutRevision
             response.watchId = delivery.watchID
             response.canceled = true
             response.compactRevision = revision
@@ -220,7 +224,7 @@ final class WatchStream: ServiceStream {
         case .stored(let events): postpone(delivery, .stored(events))
         case .events(let block, let cuts):
             let bytes = block.bytes
-            guard backlog == nil, bytes.count <= pieceBytes, api.watchService.mayCopy(bytes.count) else {
+            guard backlog == nil, bytes.count <= pieceBytes, service.mayCopy(bytes.count) else {
                 postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
                 break
             }
@@ -245,7 +249,7 @@ final class WatchStream: ServiceStream {
     }
 
     private func appendHead(_ revision: Int64, _ watchID: Int64, isFragment: Bool, to output: inout Bytes) {
-        api.state.appendHeader(revision: revision, to: &output)
+        member.state.appendHeader(revision: revision, to: &output)
         if watchID != 0 { output.appendWire(2, watchID) }
         if isFragment { WatchStream.markFragment(&output) }
     }
@@ -260,7 +264,7 @@ final class WatchStream: ServiceStream {
 
     private func postpone(_ delivery: WatchDelivery, _ events: WatchBacklog.Events) {
         if backlog == nil {
-            backlog = WatchBacklog(api, outlet) { [weak self] failure in
+            backlog = WatchBacklog(service.longReads, outlet) { [weak self] failure in
                 guard let self else { return }
                 backlog = nil
                 if let failure { return end(failure) }
@@ -278,9 +282,9 @@ final class WatchStream: ServiceStream {
         guard !isOver else { return }
         if let backlog { return backlog.resume() }
         queued = 0
-        if api.member.hub.isBlocked(number) {
-            api.member.hub.resume(number)
-            api.member.loop.turnAgain()
+        if member.hub.isBlocked(number) {
+            member.hub.resume(number)
+            member.loop.turnAgain()
         }
     }
 
@@ -288,12 +292,12 @@ final class WatchStream: ServiceStream {
 
     private func scheduleProgress() {
         var random = SystemRandomNumberGenerator()
-        let interval = api.member.settings.progressInterval
+        let interval = member.settings.progressInterval
         let delay = interval + UInt64.random(in: 0...(interval / 10), using: &random)
-        progressTimer = api.member.loop.schedule(after: delay) { [weak self] in
+        progressTimer = member.loop.schedule(after: delay) { [weak self] in
             guard let self, !isOver else { return }
-            api.watchService.measured(\.serverWatchProgressSeconds) {
-                api.member.hub.progressTick(number, api.state.kv, api.watchService)
+            service.measured(\.serverWatchProgressSeconds) {
+                member.hub.progressTick(number, member.state.kv, service)
             }
             scheduleProgress()
         }
@@ -306,9 +310,9 @@ final class WatchStream: ServiceStream {
         guard !isOver else { return }
         isOver = true
         backlog.take()?.cancel()
-        if let progressTimer { api.member.loop.cancel(progressTimer) }
-        api.member.hub.close(number)
-        api.watchService.remove(tag)
+        if let progressTimer { member.loop.cancel(progressTimer) }
+        member.hub.close(number)
+        service.remove(tag)
     }
 
     private func end(_ status: GRPCStatus) {

@@ -32,7 +32,8 @@ package final class CorruptionCheck {
     static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
     private static let inconsistent = "found data inconsistency with peers"
 
-    private unowned let api: ClientAPI
+    private unowned let member: ReplicaServer
+    private unowned let maintenance: MaintenanceService
     private let report: (String, [(String, String)]) -> Void
     private var underWay: Set<Occasion> = []
     /// The last compaction at which all members had the same hash. Older ones need no check.
@@ -41,12 +42,11 @@ package final class CorruptionCheck {
     private var servesUnchecked = false
     private var hasSeenMismatch = false
 
-    package init(_ api: ClientAPI, report: @escaping (String, [(String, String)]) -> Void) {
-        self.api = api
+    init(_ member: ReplicaServer, _ maintenance: MaintenanceService, report: @escaping (String, [(String, String)]) -> Void) {
+        self.member = member
+        self.maintenance = maintenance
         self.report = report
     }
-
-    private var member: ReplicaServer { api.member }
 
     package func compareStores(every interval: UInt64) { schedule(interval, .stores) }
     package func compareCompactions(every interval: UInt64) { schedule(interval, .compactions) }
@@ -77,7 +77,7 @@ package final class CorruptionCheck {
 
     private func attemptInitial(_ done: @escaping (String?) -> Void) {
         guard !member.isStopped else { return }
-        api.hash(0) { [self] own in
+        maintenance.hash(0) { [self] own in
             // A compaction or a snapshot has interrupted the hashing.
             guard case .success(let own) = own else { return retryInitial(done) }
             ask(at: own.revision) { [self] answers in
@@ -134,9 +134,9 @@ package final class CorruptionCheck {
     private func look() {
         member.linearizable { [self] failure in
             guard failure == nil else { return end(.stores) }
-            api.hash(0) { [self] own in
+            maintenance.hash(0) { [self] own in
                 guard case .success(let own) = own else { return end(.stores) }
-                let revision = api.state.kv.currentRevision
+                let revision = member.state.kv.currentRevision
                 ask(at: own.revision) { answers in
                     self.member.linearizable { failure in
                         if failure == nil { self.compare(own, revision, answers) }
@@ -149,13 +149,13 @@ package final class CorruptionCheck {
 
     private func compare(_ own: StoreHash, _ revision: Int64, _ answers: [Answered]) {
         // This is read after the others have answered, so an intact member cannot be ahead of it.
-        let latest = max(revision, api.state.kv.currentRevision)
+        let latest = max(revision, member.state.kv.currentRevision)
         for (id, answer) in answers {
             guard case .success(let answer) = answer else { continue }
             let reason: String
             if answer.revision > latest {
                 reason = "revision from the future"
-            } else if answer.compactRevision > api.state.kv.compactedRevision {
+            } else if answer.compactRevision > member.state.kv.compactedRevision {
                 reason = "compacted beyond the leader"
             } else {
                 continue
@@ -173,7 +173,7 @@ package final class CorruptionCheck {
 
     private func lookAtCompactions() {
         report("starting compact hash check", [("local-member-id", "\(member.identity.member)"), ("timeout", "7s")])
-        let hashes = api.state.kv.rememberedHashes.filter { $0.revision > checkedRevision }.sorted { $0.revision > $1.revision }
+        let hashes = member.state.kv.rememberedHashes.filter { $0.revision > checkedRevision }.sorted { $0.revision > $1.revision }
         compareNext(hashes[...], asked: 0)
     }
 
@@ -228,7 +228,7 @@ package final class CorruptionCheck {
     /// `.none` means that some member has wrong data, but nobody knows which one.
     private func accuse(_ id: MemberID, at revision: Int64, _ reason: String) {
         report("found hash mismatch", [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
-        guard !api.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }
+        guard !member.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }
         var request = AlarmRequest()
         request.action = .activate
         request.memberID = id.rawValue
@@ -240,7 +240,7 @@ package final class CorruptionCheck {
 
     typealias Answered = (id: MemberID, answer: Result<Hash, PeerFailure>)
 
-    private var others: [MemberRecord] { api.state.membership.members.filter { $0.id != member.identity.member } }
+    private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
 
     /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
     private func ask(at revision: Int64, _ done: @escaping ([Answered]) -> Void) {

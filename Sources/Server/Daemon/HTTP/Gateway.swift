@@ -37,7 +37,7 @@ package final class Gateway {
         guard length ?? (request.method == "POST" ? .max : 0) > GatewayReader.shortMax, Gateway.isGatewayPath(request.path),
             GatewayRoute.find(path: request.path)?.method != "/etcdserverpb.Auth/Authenticate"
         else { return nil }
-        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.identify(Caller(request))) } catch { return error }
+        do throws(GRPCStatus) { try api.state.auth.checkUser(try api.state.identify(Caller(request))) } catch { return error }
         return nil
     }
 
@@ -118,8 +118,8 @@ package final class Gateway {
         _ answer: @escaping (Int, [(name: String, value: String)], Bytes) -> Void
     ) {
         func fail(_ status: GRPCStatus) { self.fail(status, answer) }
-        guard let serve = api.unary[method.path] else { unreachable("no service for \(method.path)") }
-        if let refusal = api.overLimit(caller, call) { return fail(refusal) }
+        guard let serve = api.methods.unary[method.path] else { unreachable("no service for \(method.path)") }
+        if let refusal = api.limiter.overLimit(caller, call) { return fail(refusal) }
         let started = Linux.Clock.monotonic()
         let pending = PendingAnswer()
         let count = GatewayCount(api, method, call)
@@ -156,7 +156,7 @@ package final class Gateway {
             if let timer = pending.timer { api.member.loop.cancel(timer) }
             GatewayList(api, call, method.response, rest, count, until: deadline > 0 ? started + deadline : .max, large).start(beginning)
         }
-        serve(caller, message.rawSpan, api.traced(method.path, caller, message.rawSpan, .pieces(taker)))
+        serve(caller, message.rawSpan, api.tracing.traced(method.path, caller, message.rawSpan, .pieces(taker)))
     }
 
     /// Returns a function that sends text as the chunks of an HTTP response.

@@ -43,7 +43,7 @@ final class GatewayList: LongRead, CallObserver {
         self.send = send
         json = PiecewiseJSON(descriptor)
         isMeasured = !rest.hasInnerLengths
-        pieces = AnswerPieces(api, rest, for: self)
+        pieces = AnswerPieces(api.longReads, rest, for: self)
     }
 
     var connection: Int32 { call.connection }

@@ -53,7 +53,7 @@ struct GatewayCount {
     init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call) {
         server = api.server
         serial = call.serial
-        isStream = api.streams[method.path] != nil
+        isStream = api.methods.streams[method.path] != nil
         route = api.server.countLocalStart(method.path, serial: call.serial)
         api.clientVersions.gateway(isStream: isStream)
     }
@@ -105,13 +105,13 @@ final class GatewayStream: StreamOutlet, CallObserver {
     }
 
     func open(_ caller: Caller, _ deadline: UInt64) {
-        guard let open = api.streams[method.path] else { unreachable("no service for \(method.path)") }
+        guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
         count = GatewayCount(api, method, call)
-        if let refusal = api.overLimit(caller, call) { return finish(refusal) }
+        if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
         let service = open(caller, self)
         // It may have ended already.
         if isOver { return }
-        trace = api.traced(service, method.path, caller)
+        trace = api.tracing.traced(service, method.path, caller)
         stream = trace ?? service
         guard deadline > 0 && !isOver else { return }
         api.member.loop.schedule(after: deadline) { [weak self] in

@@ -81,7 +81,7 @@ package final class HTTPService {
     private func observability(_ request: HTTPRequest, _ path: String, _ peer: PeerIdentity, _ done: @escaping (PlainResponse?) -> Void) {
         func get(_ body: () -> PlainResponse) -> PlainResponse { request.method == "GET" ? body() : .methodNotAllowed() }
         switch path {
-        case "/version": return done(get { .json(api.versions) })
+        case "/version": return done(get { .json(api.maintenance.versions) })
         case "/metrics":
             return metrics(maySeeKeys(request, peer)) {
                 done(PlainResponse(200, [("Content-Type", "text/plain; version=0.0.4; charset=utf-8")], $0))
@@ -109,7 +109,7 @@ package final class HTTPService {
         var caller = Caller(request)
         caller.isGateway = false
         caller.commonName = peer.isHost ? nil : peer.commonName
-        do throws(GRPCStatus) { return api.state.auth.allowsEverything(try api.identify(caller), .read) } catch { return false }
+        do throws(GRPCStatus) { return api.state.auth.allowsEverything(try api.state.identify(caller), .read) } catch { return false }
     }
 
     private func health(_ request: HTTPRequest, _ done: @escaping (PlainResponse?) -> Void) {

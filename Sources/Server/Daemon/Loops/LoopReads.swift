@@ -39,16 +39,16 @@ final class LoopReads: LoopService {
     private var waitingCount = 0
 
     /// Called on the main thread.
-    init(_ api: ClientAPI, _ loop: FurtherLoop) {
+    init(_ replica: ReplicaServer, _ tether: Tether<ReplicaServer>, times: SampledTimes, _ loop: FurtherLoop) {
         self.loop = loop
         server = loop.server
-        member = MemberLine(api, from: loop.server.loop)
-        window = api.member.windows.add()
+        member = MemberLine(tether, on: replica.loop.mailbox, from: loop.server.loop)
+        window = replica.windows.add()
         permits = ReadPermits(member)
-        header = api.state.header
-        durations = api.member.families?.server.rangeDurationSeconds("true")
-        times = api.rangeTimes
-        api.member.loop.turnAgain()
+        header = replica.state.header
+        durations = replica.families?.server.rangeDurationSeconds("true")
+        self.times = times
+        replica.loop.turnAgain()
     }
 
     func take(_ context: CallContext, _ message: RawSpan) -> Bool {
@@ -70,9 +70,9 @@ final class LoopReads: LoopService {
         if waiting.reads.isEmpty { return }
         let (reads, bytes) = waiting
         waiting = ([], [])
-        member.ask { (api, answer: @escaping (GRPCStatus?) -> Void) in
+        member.ask { (replica, answer: @escaping (GRPCStatus?) -> Void) in
             // The view is published again at the end of the iteration.
-            api.member.linearizable { [loop = api.member.loop] failure in loop.afterTurn { answer(failure) } }
+            replica.linearizable { [loop = replica.loop] failure in loop.afterTurn { answer(failure) } }
         } then: { [unowned self] failure in
             waitingCount -= reads.count
             for (context, message) in reads where server.isOpen(context.call) {

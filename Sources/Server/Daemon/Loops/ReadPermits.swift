@@ -43,13 +43,13 @@ final class ReadPermits {
     }
 
     private func ask(_ credentials: Credentials) {
-        member.ask { (api, answer: @escaping ((Validity, KeyIntervalSet?)) -> Void) in
+        member.ask { (member, answer: @escaping ((Validity, KeyIntervalSet?)) -> Void) in
             var caller = Caller()
             (caller.token, caller.commonName, caller.isGateway) = (credentials.token, credentials.commonName, credentials.isGateway)
-            api.member.setClock()
+            member.setClock()
             // The call itself also goes to the main thread, which returns the error.
-            let keys = (try? api.identify(caller)).flatMap { api.state.auth.readableKeys($0) }
-            answer((Validity(permissions: api.member.windows.permissions, second: api.state.clock.unixTime), keys))
+            let keys = (try? member.state.identify(caller)).flatMap { member.state.auth.readableKeys($0) }
+            answer((Validity(permissions: member.windows.permissions, second: member.state.clock.unixTime), keys))
         } then: { [unowned self] answer in
             if answer.0 == validity { readable[credentials] = answer.1 }
         }

@@ -58,7 +58,7 @@ final class MetricsFeed {
         }
         observeDurations(logger)
         api.member.families = metrics
-        if configuration.extensiveMetrics { api.rangeTimes = SampledTimes(every: 1) }
+        if configuration.extensiveMetrics { api.kv.rangeTimes = SampledTimes(every: 1) }
         // A member knows itself, too. The others are counted by the transport.
         let own = "\(api.member.identity.member)"
         metrics.network.knownPeers(own, own).set(1.0)

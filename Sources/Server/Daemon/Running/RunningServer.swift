@@ -43,6 +43,7 @@ final class RunningServer {
     private var tracer: Tracer?
     private var transport: PeerTransport?
     private var api: ClientAPI?
+    private var peerEndpoints: PeerEndpoints?
     private var http: HTTPService?
     private let operators = OperatorPages()
     private var server: GRPCServer?
@@ -122,7 +123,7 @@ final class RunningServer {
             // This comes before any thread is created, because threads inherit the blocked signals.
             signals = try SignalWatch(loop) { [weak self] signal in self?.received(signal) }
         } catch { return refuse("\(error)") }
-        announce()
+        configuration.logStartup(to: logger)
         do {
             let logger = logger
             tls = try ServerTLS(configuration) { text in logger.info("\(text)") }
@@ -177,34 +178,6 @@ final class RunningServer {
         }
         if !configuration.discovery.isUsed { return firstBoot(directory, configuration) }
         return discover(directory)
-    }
-
-    private func announce() {
-        logger.info(
-            "starting an etcd server",
-            [
-                "etcd-version": .text("\((configuration.level ?? .usual).release)"), "covey-version": .text(ProgramVersion.covey),
-                "go-os": "linux", "go-arch": .text(ProgramVersion.architecture), "name": .text(configuration.name),
-                "data-dir": .text(configuration.dataDirectory), "wal-dir": .text(configuration.walDirectory),
-                "heartbeat-interval": .text("\(configuration.heartbeatMilliseconds)ms"),
-                "election-timeout": .text("\(configuration.electionMilliseconds)ms"),
-                "snapshot-count": .unsigned(configuration.snapshotCount),
-                "snapshot-catchup-entries": .unsigned(configuration.snapshotCatchupEntries),
-                "initial-advertise-peer-urls": .texts(configuration.advertisePeerURLs.map(\.description)),
-                "listen-peer-urls": .texts(configuration.listenPeerURLs.map(\.description)),
-                "advertise-client-urls": .texts(configuration.advertiseClientURLs.map(\.description)),
-                "listen-client-urls": .texts(configuration.listenClientURLs.map(\.description)),
-                "listen-metrics-urls": .texts(configuration.listenMetricsURLs.map(\.description)),
-                "initial-cluster": .text(configuration.initialCluster),
-                "initial-cluster-state": .text(configuration.initialClusterState.rawValue),
-                "initial-cluster-token": .text(configuration.initialClusterToken),
-                "quota-backend-bytes": .unsigned(UInt64(configuration.quotaBytes ?? 0)),
-                "pre-vote": .bool(configuration.preVote),
-                // Regardless of the flag, only the membership is kept of the v2 store.
-                "v2-deprecation": "write-only",
-                "auto-compaction-mode": .text(configuration.autoCompaction.mode.rawValue),
-                "auto-compaction-retention": .text(configuration.autoCompaction.retentionText),
-            ])
     }
 
     /// The directory is empty. Only now do the flags decide about the cluster; at later starts they are ignored.
@@ -454,7 +427,9 @@ final class RunningServer {
         let api = ClientAPI(
             member: member, server: server, hasher: hasher, accessLog: accessLog, tracer: tracer, limits: configuration.clientLimits)
         self.api = api
-        member.servePage = { [unowned api] page, answer in api.servePeer(page, answer) }
+        let peers = PeerEndpoints(member: member, cluster: api.cluster, maintenance: api.maintenance, leases: api.leases)
+        peerEndpoints = peers
+        member.servePage = { [unowned peers] page, answer in peers.serve(page, answer) }
         var settings = HTTPService.Settings()
         settings.origins = configuration.corsOrigins
         settings.hosts = configuration.hostWhitelist
@@ -472,7 +447,7 @@ final class RunningServer {
             } catch { return .failure(.init(description: "\(error)")) }
         }
         http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
-        let feed = MetricsFeed(configuration, api, streams: Set(api.streams.keys), logger)
+        let feed = MetricsFeed(configuration, api, streams: Set(api.methods.streams.keys), logger)
         self.feed = feed
         http.metrics = { [unowned feed] in feed.page(showsKeys: $0, $1) }
         http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
@@ -586,7 +561,7 @@ final class RunningServer {
     /// Called when the cluster knows this member's name, so that it can serve clients.
     private func published() {
         guard !isServing, !isStopping, let api else { return }
-        let check = CorruptionCheck(api) { [weak self] in self?.log($0, $1) }
+        let check = CorruptionCheck(api.member, api.maintenance) { [weak self] in self?.log($0, $1) }
         if configuration.corruptCheckInterval > 0 { check.compareStores(every: UInt64(configuration.corruptCheckInterval)) }
         if configuration.gates["CompactHashCheck"] {
             check.compareCompactions(every: UInt64(configuration.compactHashCheckInterval))
@@ -664,7 +639,7 @@ final class RunningServer {
         isStopping = true
         if exitCode == 0 { report?.stopping() }
         logger.info("closing etcd server", ["name": .text(configuration.name), "data-dir": .text(configuration.dataDirectory)])
-        api?.setServing(false)
+        api?.servingStatus.setServing(false)
         if isServing { log("grpc service status changed", [("service", ""), ("status", "NOT_SERVING")]) }
         guard let member, !member.isStopped else { return drain() }
         member.handOver { [weak self] in self?.drain() }

@@ -3,33 +3,42 @@
 import GRPC
 import Primitives
 import Protobuf
+import StateMachine
 
-extension ClientAPI {
-    func addHealth() {
-        add("/grpc.health.v1.Health/Check", HealthPB.HealthCheckRequest.self) {
+final class ServingStatusService {
+    private let member: ReplicaServer
+    private(set) var isServing = true
+    fileprivate var streams: [HealthStream] = []
+
+    init(member: ReplicaServer) {
+        self.member = member
+    }
+
+    func register(in methods: MethodTable) {
+        methods.add("/grpc.health.v1.Health/Check", HealthPB.HealthCheckRequest.self) {
             [unowned self] (_, request, reply) throws(GRPCStatus) in
             guard request.service.isEmpty else { throw EtcdError.unknownHealthService }
-            answer(reply, HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing))
+            member.respond(reply, with: HealthPB.HealthCheckResponse(status: isServing ? .serving : .notServing))
         }
-        add(stream: "/grpc.health.v1.Health/Watch") { [unowned self] _, outlet in HealthStream(self, outlet) }
+        methods.add(stream: "/grpc.health.v1.Health/Watch") { [unowned self] _, outlet in HealthStream(self, outlet) }
     }
 
     /// Notifies the streams that watch the health.
-    package func setServing(_ serving: Bool) {
+    func setServing(_ serving: Bool) {
         guard serving != isServing else { return }
         isServing = serving
-        for stream in healthStreams { stream.tell() }
+        for stream in streams { stream.tell() }
     }
 }
 
 final class HealthStream: ServiceStream {
-    private let api: ClientAPI
+    private let service: ServingStatusService
     private let outlet: any StreamOutlet
     private var isKnown = false
     private var isRegistered = false
 
-    init(_ api: ClientAPI, _ outlet: any StreamOutlet) {
-        self.api = api
+    init(_ service: ServingStatusService, _ outlet: any StreamOutlet) {
+        self.service = service
         self.outlet = outlet
     }
 
@@ -39,19 +48,19 @@ final class HealthStream: ServiceStream {
         }
         isKnown = request.service.isEmpty
         // A health stream has one request and many responses. A second request replaces the first.
-        if !isRegistered { api.healthStreams.append(self) }
+        if !isRegistered { service.streams.append(self) }
         isRegistered = true
         tell()
     }
 
     func tell() {
         let response = HealthPB.HealthCheckResponse(
-            status: !isKnown ? .serviceUnknown : api.isServing ? .serving : .notServing)
+            status: !isKnown ? .serviceUnknown : service.isServing ? .serving : .notServing)
         _ = outlet.send { response.append(to: &$0) }
     }
 
     func halfClosed() {}
     func writable() {}
 
-    func cancelled() { api.healthStreams.removeAll { $0 === self } }
+    func cancelled() { service.streams.removeAll { $0 === self } }
 }

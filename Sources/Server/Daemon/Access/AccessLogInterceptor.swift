@@ -7,10 +7,18 @@ import StateMachine
 import Telemetry
 import Transport
 
-extension ClientAPI {
+struct AccessLogInterceptor {
+    private let member: ReplicaServer
+    private let methods: MethodTable
+
+    init(member: ReplicaServer, methods: MethodTable) {
+        self.member = member
+        self.methods = methods
+    }
+
     /// Must run before the methods are registered with the transports.
-    func tell(_ log: AccessLog) {
-        log.api = self
+    func install(_ log: AccessLog) {
+        log.member = member
         member.accessLog = log
         follow(RPC.KV.range.path, .range, log, isRead: true) { $0.range($1) }
         follow(RPC.KV.put.path, .put, log) { $0.put($1) }
@@ -27,8 +35,8 @@ extension ClientAPI {
         }
         if log.wanted.writes { followLeases(log) }
         // Locks and elections make internal KV calls, which are attributed to the original caller.
-        for (method, serve) in unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
-            replace(method) { caller, message, reply in
+        for (method, serve) in methods.unary where method.hasPrefix("/v3lockpb.") || method.hasPrefix("/v3electionpb.") {
+            methods.replace(method) { caller, message, reply in
                 var caller = caller
                 caller.call = reply.call ?? caller.call
                 serve(caller, message, reply)
@@ -40,8 +48,8 @@ extension ClientAPI {
         _ path: String, _ method: AccessedMethod, _ log: AccessLog, isRead: Bool = false,
         _ read: @escaping (inout AccessedKeys, RawSpan) -> Void
     ) {
-        guard let serve = unary[path] else { unreachable("no method \(path)") }
-        replace(path) { caller, message, reply in
+        guard let serve = methods.unary[path] else { unreachable("no method \(path)") }
+        methods.replace(path) { caller, message, reply in
             // The server's internal calls are not logged.
             if caller.isInternal { return serve(caller, message, reply) }
             let byteCount = isRead ? 0 : message.byteCount
@@ -58,8 +66,8 @@ extension ClientAPI {
     /// Records the keys deleted because their lease was revoked or expired.
     private func followLeases(_ log: AccessLog) {
         let revoke = RPC.Lease.leaseRevoke.path
-        guard let serve = unary[revoke] else { unreachable("no method \(revoke)") }
-        replace(revoke) { caller, message, reply in
+        guard let serve = methods.unary[revoke] else { unreachable("no method \(revoke)") }
+        methods.replace(revoke) { caller, message, reply in
             guard let note = log.note(.leaseRevoke, caller, reply, isEarly: true) else { return serve(caller, message, reply) }
             serve(caller, message, .told(AccessedCall(log, note, reply)))
         }
@@ -72,20 +80,20 @@ extension ClientAPI {
 
     /// Records each request on a stream when it arrives, and whether it was authorized. Response bytes are not counted.
     private func follow(
-        stream path: String, _ method: AccessedMethod, _ log: AccessLog, for admission: Admission = .user,
+        stream path: String, _ method: AccessedMethod, _ log: AccessLog, for admission: MethodTable.Admission = .user,
         _ read: @escaping (RawSpan) -> (key: Bytes, end: Bytes)?
     ) {
-        guard log.wanted.reads, let open = streams[path] else { return }
-        replace(stream: path) { [unowned self] caller, outlet in
+        guard log.wanted.reads, let open = methods.streams[path] else { return }
+        methods.replace(stream: path) { [member] caller, outlet in
             var caller = caller
             if let outlet = outlet as? GRPCOutlet { caller.call = outlet.call }
-            return ToldStream(open(caller, outlet)) { [unowned self, caller] message in
+            return ToldStream(open(caller, outlet)) { [caller] message in
                 guard !caller.isInternal, let range = read(message) else { return }
                 guard let note = log.note(method, caller, .nobody, { $0.add(.get, range.key.rawSpan, range.end.rawSpan) }) else { return }
                 do throws(GRPCStatus) {
-                    let identity = try identify(caller)
-                    try state.auth.check(identity, .read, key: range.key, rangeEnd: range.end)
-                    if admission == .administrator { try state.auth.checkAdmin(identity) }
+                    let identity = try member.state.identify(caller)
+                    try member.state.auth.check(identity, .read, key: range.key, rangeEnd: range.end)
+                    if admission == .administrator { try member.state.auth.checkAdmin(identity) }
                     log.end(note, answerBytes: 0)
                 } catch { log.end(note, answerBytes: 0, error) }
             }

@@ -5,7 +5,17 @@ import Linux
 import Primitives
 import Transport
 
-extension ClientAPI {
+struct CallTracing {
+    let tracer: Tracer?
+    private let member: ReplicaServer
+    private let server: GRPCServer
+
+    init(tracer: Tracer?, member: ReplicaServer, server: GRPCServer) {
+        self.tracer = tracer
+        self.member = member
+        self.server = server
+    }
+
     func traced(_ method: String, _ context: CallContext, _ message: RawSpan) -> Reply {
         traced(tracer?.begin(method, context, at: member.loop.now), method, message, .call(context.call))
     }

@@ -8,11 +8,25 @@ import Primitives
 import Protobuf
 import StateMachine
 
-extension ClientAPI {
-    package func servePeer(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
+final class PeerEndpoints {
+    private let member: ReplicaServer
+    private let cluster: ClusterService
+    private let maintenance: MaintenanceService
+    private let leases: LeaseService
+
+    init(member: ReplicaServer, cluster: ClusterService, maintenance: MaintenanceService, leases: LeaseService) {
+        self.member = member
+        self.cluster = cluster
+        self.maintenance = maintenance
+        self.leases = leases
+    }
+
+    private var state: StateMachine { member.state }
+
+    func serve(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
         switch page {
         case .members: answer(members())
-        case .version: answer(.json(versions))
+        case .version: answer(.json(maintenance.versions))
         case .downgradeEnabled:
             member.linearizable { [unowned self] failure in
                 if let failure { return answer(.error(500, failure.message)) }
@@ -20,10 +34,10 @@ extension ClientAPI {
                 answer(PeerPageAnswer(contentType: "text/plain", body: Bytes(text.utf8)))
             }
         case .promote(let id):
-            promote(id) { [unowned self] result in
+            cluster.promote(id) { [unowned self] result in
                 switch result {
                 case .success: answer(members())
-                case .failure(let status): answer(ClientAPI.promotionAnswer(status))
+                case .failure(let status): answer(Self.promotionAnswer(status))
                 }
             }
         case .hashKV(let body): hashKV(body, answer)
@@ -33,16 +47,6 @@ extension ClientAPI {
         case .promise, .revisions, .store: answer(.error(404, "404 page not found"))
         }
     }
-
-    /// The versions of this server, of the cluster, and of the store.
-    var versions: String {
-        let cluster = state.membership.version.map { "\($0)" } ?? "not_decided"
-        let storage = member.level.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
-        return "{\"etcdserver\":\"\(member.serverVersion)\",\"etcdcluster\":\"\(cluster)\"\(storage)}"
-    }
-
-    /// Follows the cluster's version. Up to 3.5 a store does not record its own, and is reported as 3.5.
-    var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? Level.v3_5.version)" } }
 
     private func members() -> PeerPageAnswer {
         PeerPageAnswer(contentType: "application/json", body: state.membership.membersJSON + [0x0a])
@@ -63,7 +67,7 @@ extension ClientAPI {
         guard let object = try? JSONValue(parsing: body), let revision = object["revision"] == nil ? 0 : object["revision"]?.int64
         else { return answer(.error(400, "error unmarshalling request")) }
         let began = Linux.Clock.monotonic()
-        hash(revision) { [unowned self] result in
+        maintenance.hash(revision) { [unowned self] result in
             member.families?.mvcc.hashRevDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - began)
             switch result {
             case .failure(let status):
@@ -120,10 +124,10 @@ extension ClientAPI {
     }
 
     private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ answer: @escaping (PeerPageAnswer) -> Void) {
-        guard let found = timeToLive(LeaseID(request.id)) else { return answer(Self.notLeader) }
+        guard let found = leases.timeToLive(LeaseID(request.id)) else { return answer(Self.notLeader) }
         guard found.ttl >= 0 else { return answer(.error(404, "lease not found")) }
         let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedKeys()
-        list(keys.count) {
+        leases.list(keys.count) {
             var response = LeasePB.LeaseInternalResponse()
             response.leaseTimeToLiveResponse = found
             response.leaseTimeToLiveResponse?.header = ResponseHeader()

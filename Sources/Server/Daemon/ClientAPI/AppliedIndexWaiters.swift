@@ -7,14 +7,24 @@ import Primitives
 import StateMachine
 import Transport
 
-extension ClientAPI {
+final class AppliedIndexWaiters {
+    private let member: ReplicaServer
+    /// The total size of the requests that wait here. Deferred ranges, compares and lease lists are charged to it too.
+    var waitingBytes = 0
+
+    init(member: ReplicaServer) {
+        self.member = member
+    }
+
+    private var state: StateMachine { member.state }
+
     /// The limit for the total size of waiting requests. Further requests are rejected, and clients retry them.
     static let waitingBytesMax = 64 << 20
 
     /// Calls `serve` with the message once this member has applied everything that was acknowledged anywhere before now.
     func later(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
         let bytes = message.byteCount
-        guard waitingBytes + bytes <= ClientAPI.waitingBytesMax else {
+        guard waitingBytes + bytes <= Self.waitingBytesMax else {
             return member.respond(reply, .failure(EtcdError.tooManyRequests))
         }
         waitingBytes += bytes
@@ -54,7 +64,6 @@ extension ClientAPI {
 final class LateStream: ServiceStream {
     private static let keptBytesMax = 1 << 20
 
-    private let api: ClientAPI
     private let outlet: any StreamOutlet
     private var stream: (any ServiceStream)?
     private var kept: [Bytes] = []
@@ -62,10 +71,9 @@ final class LateStream: ServiceStream {
     private var hasEnded = false
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping ClientAPI.Open) {
-        self.api = api
+    init(_ member: ReplicaServer, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.Open) {
         self.outlet = outlet
-        api.member.linearizable { [weak self] _ in
+        member.linearizable { [weak self] _ in
             guard let self, !isOver else { return }
             // If the read failed, the token is checked against the local state.
             let stream = open(caller, outlet)

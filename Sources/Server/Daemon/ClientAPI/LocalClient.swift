@@ -6,13 +6,40 @@ import Primitives
 import Protobuf
 import StateMachine
 
-extension ClientAPI {
+final class LocalClient {
+    let member: ReplicaServer
+    let watches: WatchService
+    private let methods: MethodTable
+    private let leases: LeaseService
+
+    init(member: ReplicaServer, watches: WatchService, methods: MethodTable, leases: LeaseService) {
+        self.member = member
+        self.watches = watches
+        self.methods = methods
+        self.leases = leases
+    }
+
+    private var state: StateMachine { member.state }
+
+    /// Identifies the caller of an election or a lock before anything is done. Like every call that names a lease, this renews the
+    /// lease, if the caller may do so.
+    func begin(_ caller: Caller, lease: Int64) throws(GRPCStatus) -> Caller {
+        do throws(GRPCStatus) {
+            let caller = try state.settled(caller)
+            leases.touch(LeaseID(lease), try state.identify(caller))
+            return caller
+        } catch { throw Self.asUnknown(error) }
+    }
+
+    /// The errors of elections and locks have no codes of their own.
+    static func asUnknown(_ status: GRPCStatus) -> GRPCStatus { GRPCStatus(.unknown, status.message) }
+
     /// Calls a unary method as `caller`, and returns the decoded answer or the error.
-    func local<Request: WireMessage, Response: WireMessage>(
+    func call<Request: WireMessage, Response: WireMessage>(
         _ method: String, _ request: Request, _ caller: Caller, _ type: Response.Type,
         _ done: @escaping (Result<Response, GRPCStatus>) -> Void
     ) {
-        guard let serve = unary[method] else { unreachable("no method \(method)") }
+        guard let serve = methods.unary[method] else { unreachable("no method \(method)") }
         let bytes = request.encoded()
         serve(
             caller, bytes.rawSpan,
@@ -45,7 +72,7 @@ extension ClientAPI {
         let txn = TxnRequest(
             compare: [compare], success: [RequestOp(request: .requestPut(put))],
             failure: [RequestOp(request: .requestRange(get))])
-        local("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
+        call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
             done(
                 result.map { response in
                     var existing: KeyValue?
@@ -57,19 +84,12 @@ extension ClientAPI {
         }
     }
 
-    /// Keeps the lease alive once if `identity` may do so. If the lease does not exist, its next use will show it.
-    func touch(_ lease: LeaseID, _ identity: Identity) {
-        guard lease != .none else { return }
-        do throws(GRPCStatus) { try state.authoriseLeaseRenewal(lease, identity) } catch { return }
-        if member.isLeader { _ = member.renew(lease) } else { forwardRenewal(lease, ifElected: {}) { _ in } }
-    }
-
     /// The given lease, or a new one of 60 seconds.
     func leaseOrNew(_ lease: Int64, _ caller: Caller, _ done: @escaping (Result<Int64, GRPCStatus>) -> Void) {
         guard lease == 0 else { return done(.success(lease)) }
         var grant = LeaseGrantRequest()
         grant.ttl = 60
-        local("/etcdserverpb.Lease/LeaseGrant", grant, caller, LeaseGrantResponse.self) { done($0.map(\.id)) }
+        call("/etcdserverpb.Lease/LeaseGrant", grant, caller, LeaseGrantResponse.self) { done($0.map(\.id)) }
     }
 
     static func ownedKey(prefix: Bytes, lease: Int64) -> Bytes {
@@ -80,7 +100,7 @@ extension ClientAPI {
 
 /// Waits until no key under a prefix is older than the caller's own. Elections and locks queue this way.
 final class QueuePosition {
-    private let api: ClientAPI
+    private let client: LocalClient
     private let caller: Caller
     private let prefix: Bytes
     private let revision: Int64
@@ -88,8 +108,8 @@ final class QueuePosition {
     private var watch: DeletionWatch?
     private var isOver = false
 
-    init(_ api: ClientAPI, _ caller: Caller, prefix: Bytes, revision: Int64, _ done: @escaping (GRPCStatus?) -> Void) {
-        self.api = api
+    init(_ client: LocalClient, _ caller: Caller, prefix: Bytes, revision: Int64, _ done: @escaping (GRPCStatus?) -> Void) {
+        self.client = client
         self.caller = caller
         self.prefix = prefix
         self.revision = revision
@@ -111,13 +131,13 @@ final class QueuePosition {
         range.sortTarget = .create
         range.maxCreateRevision = revision - 1
         range.limit = 1
-        api.local("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
+        client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { [self] result in
             guard !isOver else { return }
             switch result {
             case .failure(let status): end(status)
             case .success(let response):
                 guard let older = response.kvs.first else { return end(nil) }
-                watch = DeletionWatch(api, caller, key: older.key, from: (response.header?.revision ?? 0) + 1) { [self] in
+                watch = DeletionWatch(client, caller, key: older.key, from: (response.header?.revision ?? 0) + 1) { [self] in
                     watch = nil
                     if !isOver { look() }
                 }
@@ -134,17 +154,17 @@ final class QueuePosition {
 
 /// Receives a watch stream inside the server. Messages are decoded and delivered on the next loop iteration.
 final class LocalWatch: StreamOutlet {
-    private let api: ClientAPI
+    private let client: LocalClient
     private var stream: WatchStream?
     private let take: (WatchResponse) -> Void
     private(set) var isClosed = false
     /// A message that comes in parts, and how many of its bytes are missing.
     private var gathered: (bytes: Bytes, rest: Int) = ([], 0)
 
-    init(_ api: ClientAPI, _ caller: Caller, _ create: WatchCreateRequest, _ take: @escaping (WatchResponse) -> Void) {
-        self.api = api
+    init(_ client: LocalClient, _ caller: Caller, _ create: WatchCreateRequest, _ take: @escaping (WatchResponse) -> Void) {
+        self.client = client
         self.take = take
-        let stream = WatchStream(api, caller, self)
+        let stream = WatchStream(client.watches, caller, self)
         self.stream = stream
         stream.message(WatchRequest(requestUnion: .createRequest(create)).encoded().rawSpan)
     }
@@ -154,7 +174,7 @@ final class LocalWatch: StreamOutlet {
         encode(&bytes)
         guard let response = try? WatchResponse(decoding: bytes) else { unreachable("a watch answers as declared") }
         // Deferred to the next loop iteration, because the watch hub is not reentrant.
-        api.member.loop.schedule(after: 0) { [weak self] in
+        client.member.loop.schedule(after: 0) { [weak self] in
             if let self, !isClosed { take(response) }
         }
         return 0
@@ -175,7 +195,7 @@ final class LocalWatch: StreamOutlet {
     private func sendIfWhole() { if gathered.rest == 0 { _ = send { swap(&$0, &gathered.bytes) } } }
 
     func finish(_ status: GRPCStatus) { _ = send { WatchResponse(canceled: true, cancelReason: status.message).append(to: &$0) } }
-    func notifyWritable() { api.member.loop.schedule(after: 0) { [weak self] in self?.stream?.writable() } }
+    func notifyWritable() { client.member.loop.schedule(after: 0) { [weak self] in self?.stream?.writable() } }
     var connection: Int32 { -1 }
     var queuedBytes: Int { 0 }
 
@@ -191,12 +211,12 @@ final class LocalWatch: StreamOutlet {
 final class DeletionWatch {
     private var watch: LocalWatch?
 
-    init(_ api: ClientAPI, _ caller: Caller, key: Bytes, from revision: Int64, _ deleted: @escaping () -> Void) {
+    init(_ client: LocalClient, _ caller: Caller, key: Bytes, from revision: Int64, _ deleted: @escaping () -> Void) {
         var create = WatchCreateRequest()
         create.key = key
         create.startRevision = revision
         create.filters = [.noput]
-        watch = LocalWatch(api, caller, create) { [weak self] response in
+        watch = LocalWatch(client, caller, create) { [weak self] response in
             guard let self, watch != nil, !response.events.isEmpty || response.canceled else { return }
             close()
             deleted()
