@@ -75,6 +75,8 @@ package struct LogRecord: Sendable {
     package var line: UInt
     package var message: String
     package var fields: [(name: String, value: LogValue)]
+    /// The journal's MESSAGE_ID, if the record is a `JournalMessage`.
+    package var messageID: String?
 
     package init(
         level: LogLevel, time: UInt64, logger: String = "", file: String, line: UInt, message: String,

@@ -105,6 +105,18 @@ package final class Logger: Sendable {
                 fields: base + list))
     }
 
+    /// Logs a message that has a stable ID and an explanation in the journal catalog.
+    package func log(
+        _ level: LogLevel, _ message: JournalMessage, list: [(name: String, value: LogValue)] = [], file: StaticString = #fileID,
+        line: UInt = #line
+    ) {
+        guard isOn(level) else { return }
+        var record = LogRecord(
+            level: level, time: Clock.wall(), logger: name, file: "\(file)", line: line, message: message.text, fields: base + list)
+        record.messageID = message.id
+        core.write(record)
+    }
+
     /// Reopens the log files, after an external tool has rotated them.
     package func reopen() { core.reopen() }
 

@@ -112,7 +112,7 @@ package enum ServerProgram {
         for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
         do throws(ConfigurationError) { try configuration.verifyStart() } catch {
             logger.warn("failed to start etcd", ["error": .error(error)])
-            logger.log(.fatal, "discovery failed", list: [("error", .error(error))])
+            logger.log(.fatal, .startFailed, list: [("error", .error(error))])
             return 1
         }
         if let side = configuration.sideWithoutValidity {
@@ -124,12 +124,12 @@ package enum ServerProgram {
         do throws(FailpointSyntax) {
             if let text = Process.variable("COVEY_FAILPOINTS") { try Failpoint.arm(text) }
         } catch {
-            logger.error("failed to start", ["error": .text("COVEY_FAILPOINTS: \(error)")])
+            logger.log(.error, .invalidConfiguration, list: [("error", .text("COVEY_FAILPOINTS: \(error)"))])
             return 1
         }
         let loop: EventLoop
         do throws(SystemError) { loop = try EventLoop() } catch {
-            logger.error("failed to start", ["error": .error(error)])
+            logger.log(.error, .invalidConfiguration, list: [("error", .error(error))])
             return 1
         }
         let running = RunningServer(configuration, loop, logger, arguments: CommandLine.arguments, takeOver: takeOver)

@@ -52,6 +52,7 @@ final class TestMember: PeerTransportOwner {
             reports.append(text)
             if getenv("PEER_TEST_LOG") != nil { print(self.id, text, fields) }
         }
+        transport.journal = { [unowned self] _, message, fields in transport.report(message.text, fields) }
         try transport.listen(url)
     }
 

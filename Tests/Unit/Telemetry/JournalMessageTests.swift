@@ -15,21 +15,28 @@ import Testing
     @Test func `a record of a known message carries its id`() throws {
         let datagrams = Datagrams()
         let sink = try JournalSink(identifier: "covey", message: .plain, path: datagrams.path)
-        let known = JournalMessage.all[0]
-        sink.write(LogRecord(level: .info, time: 0, file: "Server/Boot.swift", line: 1, message: known.text))
-        #expect(datagrams.nextText().contains("\nMESSAGE_ID=\(known.id)\n"))
-        sink.write(LogRecord(level: .info, time: 0, file: "Server/Boot.swift", line: 1, message: "something else"))
+        let logger = Logger(level: .info, outputs: [sink])
+        logger.log(.info, .ready)
+        let record = datagrams.nextText()
+        #expect(record.contains("\nMESSAGE_ID=\(JournalMessage.ready.id)\n") && record.contains(JournalMessage.ready.text))
+        // The text alone does not select an ID.
+        logger.info(JournalMessage.ready.text)
         #expect(!datagrams.nextText().contains("MESSAGE_ID="))
     }
 
-    @Test func `the server says every message that is explained`() throws {
+    @Test func `the server logs every message that is explained`() throws {
         let server = URL(fileURLWithPath: #filePath).deletingLastPathComponent().deletingLastPathComponent()
             .deletingLastPathComponent().deletingLastPathComponent().appendingPathComponent("Sources/Server").path
         let names = try #require(FileManager.default.enumerator(atPath: server)).compactMap { $0 as? String }
         let sources = names.filter { $0.hasSuffix(".swift") }
             .map { (try? String(contentsOfFile: server + "/" + $0, encoding: .utf8)) ?? "" }
-        for message in JournalMessage.all {
-            #expect(sources.contains { $0.contains("\"\(message.text)\"") }, "nobody says \(message.text)")
+        let table = try String(contentsOfFile: server + "/../Base/Telemetry/JournalMessages.swift", encoding: .utf8)
+        let declared = table.matches(of: #/static let (\w+) = JournalMessage\(/#).map(\.output.1)
+        #expect(declared.count == JournalMessage.all.count, "every message must be listed in `all`")
+        for name in declared {
+            let calls = [", .\(name),", ", .\(name))"]
+            let isLogged = sources.contains { source in calls.contains { source.contains($0) } }
+            #expect(isLogged, "the server never logs .\(name)")
         }
     }
 

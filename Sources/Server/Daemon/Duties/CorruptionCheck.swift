@@ -14,6 +14,7 @@ import MVCC
 import Primitives
 import Protobuf
 import StateMachine
+import Telemetry
 
 package final class CorruptionCheck {
     struct Hash: Equatable {
@@ -227,7 +228,7 @@ package final class CorruptionCheck {
 
     /// `.none` means that some member has wrong data, but nobody knows which one.
     private func accuse(_ id: MemberID, at revision: Int64, _ reason: String) {
-        report("found hash mismatch", [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
+        member.journal(.warn, .hashMismatch, [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
         guard !member.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }
         var request = AlarmRequest()
         request.action = .activate

@@ -15,11 +15,10 @@ import Linux
 import Primitives
 import Raft
 import StateMachine
+import Telemetry
 import WAL
 
 final class Remembrance {
-    static let silent = "member is fenced because it lost acknowledged data"
-    static let speaks = "member has caught up and is no longer fenced"
 
     private unowned let member: ReplicaServer
     private let own: NoteFile?
@@ -121,11 +120,11 @@ final class Remembrance {
         silentAfter = now
         guard let now else {
             try Disk.remove(member.directory.silenceFile)
-            return member.report(Self.speaks, [("term", "\(member.raft.term)")])
+            return member.journal(.info, .unfenced, [("term", "\(member.raft.term)")])
         }
         try Disk.replace(member.directory.silenceFile, with: Array("\(now)\n".utf8))
-        member.warn(
-            Self.silent,
+        member.journal(
+            .warn, .fenced,
             [
                 ("data-dir", member.settings.dataDirectory), ("term", "\(now)"), ("last-index", "\(member.raft.lastIndex)"),
                 (

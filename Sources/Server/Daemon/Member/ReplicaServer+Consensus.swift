@@ -12,6 +12,7 @@ import Protobuf
 import Raft
 import ReplicaCore
 import StateMachine
+import Telemetry
 import WAL
 
 extension ReplicaServer {
@@ -64,13 +65,13 @@ extension ReplicaServer {
         formerOffered = core.proposals.first?.started ?? loop.now &+ 1
         if soft.leader == .none {
             if leaderlessSince == 0 { leaderlessSince = loop.now }
-            if hadLeader { report("lost leader", [("term", "\(raft.term)")]) }
+            if hadLeader { journal(.warn, .lostLeader, [("term", "\(raft.term)")]) }
         } else {
             leaderlessSince = 0
             leaderSince = loop.now
             metrics.leaderChanges += 1
-            report(
-                "elected leader",
+            journal(
+                .info, .electedLeader,
                 [("local-member-id", "\(identity.member)"), ("leader", "\(soft.leader)"), ("term", "\(raft.term)")])
         }
         failAskedReads(EtcdError.leaderChanged)
@@ -127,7 +128,7 @@ extension ReplicaServer {
     }
 
     private func tellSlowSync(_ took: UInt64, _ expected: String) {
-        warn("slow fdatasync", [("took", "\(took / 1_000_000)ms"), ("expected-duration", expected), ("path", log.directory)])
+        journal(.warn, .slowSync, [("took", "\(took / 1_000_000)ms"), ("expected-duration", expected), ("path", log.directory)])
     }
 
     /// Called by the log's thread when all writes up to the ticket are durable, or have failed.
@@ -262,7 +263,7 @@ extension ReplicaServer {
         if let reason = applied.halt { return halt(reason) }
         isMembershipDirty = true
         if let change = applied.change, applied.failure == nil {
-            report("applied a membership change", [("change", "\(change)"), ("index", "\(entry.index)")])
+            journal(.info, .membershipChanged, [("change", "\(change)"), ("index", "\(entry.index)")])
         }
         if let waiter = waiters.take(applied.requestID) {
             respond(waiter.reply, applied.failure.map { .failure($0) } ?? .success([]))
@@ -291,7 +292,7 @@ extension ReplicaServer {
             quotaAlarmProposed = false
             for alarm in state.alarms.list() {
                 let kind = alarm.type == .nospace ? "NOSPACE" : "CORRUPT"
-                report("raised alarm", [("alarm", kind), ("member-id", "\(MemberID(alarm.member))")])
+                journal(.warn, .alarmRaised, [("alarm", kind), ("member-id", "\(MemberID(alarm.member))")])
             }
             onAlarmsChanged()
         case .clusterVersionChanged(let version, let former): versionChanged(to: version, from: former, at: entry.index)

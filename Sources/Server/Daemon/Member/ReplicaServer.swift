@@ -108,6 +108,8 @@ package final class ReplicaServer {
     package var report: (String, [(String, String)]) -> Void = { _, _ in }
     /// Logs a warning.
     package var warn: (String, [(String, String)]) -> Void = { _, _ in }
+    /// Logs a message that has an ID in the journal.
+    package var journal: (LogLevel, JournalMessage, [(String, String)]) -> Void = { _, _, _ in }
     package var metrics = MemberMetrics()
     /// The metric families for durations. Plain counts are read from `metrics` on request.
     package var families: ServerMetrics? {

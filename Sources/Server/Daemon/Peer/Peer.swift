@@ -7,6 +7,7 @@ import Linux
 import Primitives
 import Raft
 import RaftWire
+import Telemetry
 import Transport
 
 final class Peer {
@@ -181,7 +182,7 @@ final class Peer {
         activeSince = transport.loop.now
         refusals = nil
         counters?.active.set(1)
-        transport.report("peer became active", [("remote-peer-id", "\(id)")])
+        transport.journal(.info, .peerActive, [("remote-peer-id", "\(id)")])
     }
 
     private func becameInactive() {
@@ -190,6 +191,6 @@ final class Peer {
         refusals = []
         counters?.active.set(0)
         counters?.disconnected.increment()
-        transport.report("peer became inactive", [("remote-peer-id", "\(id)")])
+        transport.journal(.warn, .peerInactive, [("remote-peer-id", "\(id)")])
     }
 }

@@ -58,6 +58,8 @@ package final class PeerTransport {
     package var router: GRPCRouter { server.router }
     /// Receives the transport's log messages.
     package var report: (String, [(String, String)]) -> Void = { _, _ in }
+    /// Logs a message that has an ID in the journal.
+    package var journal: (LogLevel, JournalMessage, [(String, String)]) -> Void = { _, _, _ in }
 
     let headers: PeerHeaders
     let client: HTTP1Client

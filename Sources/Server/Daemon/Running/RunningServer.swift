@@ -75,22 +75,35 @@ final class RunningServer {
         logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
     }
 
+    private func journal(_ level: LogLevel, _ message: JournalMessage, _ fields: [(String, String)]) {
+        logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
+    }
+
     /// Messages that are logged as warnings although their components report them without a severity.
     private static let worrying: Set = [
-        "lost leader", "raised alarm", "found hash mismatch", CorruptionCheck.mismatch, CorruptionCheck.skipped, "slow fdatasync",
+        CorruptionCheck.mismatch, CorruptionCheck.skipped,
         CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
-        "peer became inactive", "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
+        "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
         "rejected connection on client endpoint", "rejected connection on peer endpoint",
     ]
 
     /// Transport messages that are informational. All others are warnings.
     private static let expected: Set = [
-        "peer became active", "receiving database snapshot", "established TCP streaming connection with remote peer",
+        "receiving database snapshot", "established TCP streaming connection with remote peer",
     ]
 
     /// Refuses to start because of a problem that a restart cannot solve.
     private func refuse(forGood reason: String, _ what: String) -> Bool {
         logger.error("\(what)", ["error": .text(reason)])
+        return refuse(forGood: reason)
+    }
+
+    private func refuse(forGood reason: String, _ what: JournalMessage) -> Bool {
+        journal(.error, what, [("error", reason)])
+        return refuse(forGood: reason)
+    }
+
+    private func refuse(forGood reason: String) -> Bool {
         _ = refuse(reason)
         exitCode = ExitCode.configuration
         return false
@@ -100,7 +113,7 @@ final class RunningServer {
         let reason = FullDisk.explain(SystemWords.asGo(reason), configuration)
         // Always uses etcd's messages, because scripts wait for them. The error field has the cause.
         logger.warn("failed to start etcd", ["error": .text(reason)])
-        logger.log(.fatal, "discovery failed", list: [("error", .text(reason))])
+        logger.log(.fatal, .startFailed, list: [("error", .text(reason))])
         ServiceReport.failed(reason)
         exitCode = 1
         return false
@@ -108,7 +121,7 @@ final class RunningServer {
 
     private func fail(_ reason: String, exitCode code: Int32 = 1) {
         let reason = FullDisk.explain(reason, configuration)
-        logger.error("stopping after a fatal error", ["error": .text(reason)])
+        logger.log(.error, .fatalFailure, list: [("error", .text(reason))])
         ServiceReport.failed(reason)
         exitCode = code
         shutDown()
@@ -319,24 +332,24 @@ final class RunningServer {
                 owner: configuration.dataOwner, forceNewCluster: configuration.forceNewCluster, damage: damage,
                 loop: loop, note: { log($0, [], level: .warn) })
         } catch .foreign(let reason) {
-            return refuse(forGood: reason, "the data belongs to another member")
-        } catch .lost(let reason) { return refuse(forGood: reason, Remembrance.silent) } catch {
+            return refuse(forGood: reason, .foreignData)
+        } catch .lost(let reason) { return refuse(forGood: reason, .fenced) } catch {
             storeCare.restartIfUnexamined(after: error)
             return refuse("\(error)")
         }
-        if let loss = member.lossForGood { return refuse(forGood: loss, Remembrance.silent) }
+        if let loss = member.lossForGood { return refuse(forGood: loss, .fenced) }
         self.member = member
         logger.info(
             "opened the write-ahead log", ["path": .text(member.log.directory), "direct-io": .bool(member.log.bypassesCache)])
         member.report = { [weak self] in self?.log($0, $1) }
         member.warn = { [weak self] in self?.log($0, $1, level: .warn) }
+        member.journal = { [weak self] in self?.journal($0, $1, $2) }
         member.onHalt = { [weak self, unowned member] reason in
             self?.fail("the member stops: \(reason)", exitCode: member.needsHelp ? ExitCode.configuration : 1)
         }
         member.onRemoved = { [weak self] reason in
             self?.logger.warn("server error", ["error": .text(reason)])
-            self?.logger.warn(
-                "data-dir used by this member must be removed", ["data-dir": .text(configuration.dataDirectory)])
+            self?.journal(.warn, .memberRemoved, [("data-dir", configuration.dataDirectory)])
             self?.shutDown()
         }
         serve(member, hasher)
@@ -344,6 +357,7 @@ final class RunningServer {
             loop: loop, identity: member.identity, settings: transportSettings(), tlsServer: tls?.peers,
             tlsClient: tls?.toPeers, owner: member)
         self.transport = transport
+        transport.journal = member.journal
         transport.neighbours = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
         for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
         // Problems with other members. The transport reports the same one at most every half minute.
@@ -599,7 +613,7 @@ final class RunningServer {
                 ("local-member-id", "\(member.identity.member)"), ("cluster-id", "\(member.identity.cluster)"),
                 ("publish-timeout", "\(member.settings.requestTimeout / 1_000_000_000)s"),
             ])
-        logger.info("ready to serve client requests")
+        logger.log(.info, .ready)
         if let version = member.state.membership.version {
             log("enabled capabilities for version", [("cluster-version", "\(version.major).\(version.minor)")])
         }
@@ -628,7 +642,7 @@ final class RunningServer {
 
     private func received(_ signal: Int32) {
         let name = signal == SIGTERM ? "terminated" : signal == SIGINT ? "interrupt" : "signal \(signal)"
-        logger.info("received signal; shutting down", ["signal": .text(name)])
+        logger.log(.info, .stopSignal, list: [("signal", .text(name))])
         if isStopping { return }
         endedBySignal = signal
         shutDown()
