@@ -7,41 +7,33 @@ import Linux
 import Primitives
 import Telemetry
 
-/// From sysexits.h.
-enum ExitCode {
-    static let configuration: Int32 = 78
-}
-
 package enum ServerProgram {
     /// The options, for manual pages and completion.
     package static var options: [Option] { ServerOptions.all }
     package static func manual(_ name: String) -> String { ServerCommandLine.manual(name) }
 
-    package static func run(_ words: [String], calledAs program: String, takeOver: @escaping DataTakeOver) -> Int32 {
+    /// `runProxy` runs the subcommands `gateway` and `grpc-proxy`, given the arguments and the name of the command.
+    package static func run(
+        _ words: [String], calledAs program: String, runProxy: ([String], String) -> Int32, takeOver: @escaping DataTakeOver
+    ) -> Int32 {
         if let code = check(words, calledAs: program) { return code }
         let outcome = ServerCommandLine.read(
-            words, program: program, environment: EnvironmentVariables(lines: Process.environment()), file: Process.read)
+            words, program: program, environment: EnvironmentVariables(lines: ProcessControl.environment()), file: readFile)
         switch outcome {
         case .print(let text):
-            Process.write(text, to: STDOUT_FILENO)
+            ProcessControl.write(text, to: STDOUT_FILENO)
             return 0
         case .usageError(let text):
-            Process.write(text, to: STDERR_FILENO)
+            ProcessControl.write(text, to: STDERR_FILENO)
             return 2
         case .plainError(let text):
-            Process.write(text + "\n", to: STDERR_FILENO)
+            ProcessControl.write(text + "\n", to: STDERR_FILENO)
             return 1
         case .refused(let notices):
             let logger = (try? LogSettings().open()) ?? .silent
             for notice in notices { logger.log(notice.level, notice.message, list: notice.fields) }
             return 1
-        case .other("gateway", let words): return GatewayCommand.run(["gateway"] + words, calledAs: program)
-        case .other("grpc-proxy", let words): return GRPCProxyCommand.run(["grpc-proxy"] + words, calledAs: program)
-        case .other(let name, _):
-            complain(
-                "covey: \"\(name)\" is not part of this server; let clients connect to the members, "
-                    + "or through `gateway start`, which passes connections on as they are")
-            return 1
+        case .other(let name, let words): return runProxy([name] + words, program)
         case .start(let configuration, _, let notices):
             return start(configuration, notices, takeOver)
         }
@@ -53,20 +45,20 @@ package enum ServerProgram {
         guard words.contains(where: asksForCheck) else { return nil }
         var unknown: [String] = []
         let outcome = ServerCommandLine.read(
-            words.filter { !asksForCheck($0) }, program: program, environment: EnvironmentVariables(lines: Process.environment()),
+            words.filter { !asksForCheck($0) }, program: program, environment: EnvironmentVariables(lines: ProcessControl.environment()),
             file: { path in
-                let result = Process.read(path)
+                let result = readFile(path)
                 // If the file cannot be read at all, the parser refuses it below.
                 if case .success(let bytes) = result { unknown = (try? ConfigurationFile.load(bytes))?.unknownKeys ?? [] }
                 return result
             })
         if let first = unknown.first {
-            Process.write("there is no setting \(first)\n", to: STDOUT_FILENO)
+            ProcessControl.write("there is no setting \(first)\n", to: STDOUT_FILENO)
             return 1
         }
         // Always printed on standard output, because it is the result of the command.
         let reason = reason(outcome)
-        Process.write((reason ?? "the configuration is good") + "\n", to: STDOUT_FILENO)
+        ProcessControl.write((reason ?? "the configuration is good") + "\n", to: STDOUT_FILENO)
         return reason == nil ? 0 : 1
     }
 
@@ -97,15 +89,30 @@ package enum ServerProgram {
         }
     }
 
+    static func readFile(_ path: String) -> Result<[UInt8], ServerCommandLine.FileUnreadable> {
+        let file = unsafe fopen(path, "r")
+        guard let file = unsafe file else {
+            return .failure(ServerCommandLine.FileUnreadable(unsafe String(cString: strerror(errno)).lowercased()))
+        }
+        defer { unsafe fclose(file) }
+        var bytes: [UInt8] = []
+        var buffer = [UInt8](repeating: 0, count: 65536)
+        while true {
+            let count = unsafe fread(&buffer, 1, buffer.count, file)
+            if count == 0 { return .success(bytes) }
+            bytes += buffer[..<count]
+        }
+    }
+
     /// Writes a line to stderr.
-    package static func complain(_ text: String) { Process.write(text + "\n", to: STDERR_FILENO) }
+    package static func complain(_ text: String) { ProcessControl.printError(text) }
 
     private static func start(
         _ configuration: ServerConfiguration, _ notices: [ServerCommandLine.Notice], _ takeOver: @escaping DataTakeOver
     ) -> Int32 {
         let logger: Logger
         do throws(SystemError) { logger = try configuration.log.open() } catch {
-            Process.write("cannot open the log: \(error)\n", to: STDERR_FILENO)
+            ProcessControl.write("cannot open the log: \(error)\n", to: STDERR_FILENO)
             return 1
         }
         defer { logger.finish() }
@@ -122,7 +129,7 @@ package enum ServerProgram {
             return 1
         }
         do throws(FailpointSyntax) {
-            if let text = Process.variable("COVEY_FAILPOINTS") { try Failpoint.arm(text) }
+            if let text = ProcessControl.variable("COVEY_FAILPOINTS") { try Failpoint.arm(text) }
         } catch {
             logger.log(.error, .invalidConfiguration, list: [("error", .text("COVEY_FAILPOINTS: \(error)"))])
             return 1
@@ -141,7 +148,7 @@ package enum ServerProgram {
         }
         if let signal = running.endedBySignal, getpid() != 1 {
             logger.finish()
-            Process.endBy(signal)
+            ProcessControl.endBy(signal)
         }
         return running.exitCode
     }

@@ -68,7 +68,7 @@ import Primitives
     }
 
     private static func server(_ words: [String], calledAs name: String) -> Int32 {
-        ServerProgram.run(words, calledAs: name) { directory, wal, isWanted, objection, report in
+        ServerProgram.run(words, calledAs: name, runProxy: ProxyCommands.run) { directory, wal, isWanted, objection, report in
             UtilProgram.takeOver(directory, wal: wal, isWanted: isWanted, objection: objection, report: report)
         }
     }

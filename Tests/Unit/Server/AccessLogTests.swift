@@ -32,7 +32,7 @@ import Transport
         init(_ wanted: AccessLog.Wanted) throws {
             loop = try EventLoop()
             let boot = try BootDirectory(folder + "/data", wal: nil)
-            try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+            try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
             member = try Boot.open(
                 boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
             var settings = AccessLog.Settings()
@@ -64,7 +64,7 @@ import Transport
             loop.run()
             log.finish()
             member.stop()
-            let text = Process.read(folder + "/access.log")
+            let text = ServerProgram.readFile(folder + "/access.log")
             let bytes = try text.get()
             #expect(!String(decoding: bytes, as: UTF8.self).contains("hidden"), "values are never logged")
             return try bytes.split(separator: 0x0a).map { line in

@@ -20,7 +20,7 @@ import Testing
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)
         if boot.isNew {
-            try boot.create(InitialCluster(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
+            try boot.create(BootstrapCluster(token: "t", members: [(name: "m", peerURLs: ["http://127.0.0.1:1"])], ownName: "m"))
         }
         let member = try Boot.open(
             boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoHashes(), signer: nil) { _ in }, loop: loop)

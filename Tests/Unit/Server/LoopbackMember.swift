@@ -57,7 +57,7 @@ final class LoopbackMember {
     init(_ loop: EventLoop, tracer: Tracer? = nil, limits rules: ClientLimitRules = ClientLimitRules()) throws {
         self.loop = loop
         let boot = try BootDirectory(temporaryFolder("loopback") + "/data", wal: nil)
-        try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         member = try Boot.open(
             boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         var limits = GRPCServer.Limits()

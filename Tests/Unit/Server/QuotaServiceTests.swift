@@ -26,7 +26,7 @@ import Transport
         let folder = temporaryFolder("quotas")
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)
-        try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         let member = try Boot.open(
             boot, settings: ReplicaServer.Settings(), parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)
         let api = ClientAPI(member: member, server: GRPCServer(loop: loop, router: GRPCRouter()), hasher: NoPasswords())

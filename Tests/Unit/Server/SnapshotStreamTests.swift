@@ -44,7 +44,7 @@ import Transport
         let folder = temporaryFolder("snapshot-stream")
         let loop = try EventLoop()
         let boot = try BootDirectory(folder + "/data", wal: nil)
-        try boot.create(InitialCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
+        try boot.create(BootstrapCluster(token: "t", members: [("n", ["http://localhost:1"])], ownName: "n"))
         var settings = ReplicaServer.Settings()
         settings.snapshotPatience = 1
         let member = try Boot.open(boot, settings: settings, parts: StateParts(hasher: NoPasswords(), signer: nil) { _ in }, loop: loop)

@@ -9,7 +9,7 @@ import StateMachine
 import Telemetry
 import Transport
 
-package final class AccessLog {
+package final class AccessLog: AccessRecorder {
     /// Selects the calls to record.
     package struct Wanted: Sendable, Equatable {
         package var reads: Bool
@@ -90,14 +90,11 @@ package final class AccessLog {
         return note
     }
 
-    func end(_ note: AccessNote, _ result: Result<Bytes, GRPCStatus>) {
-        switch result {
-        case .success(let answer): end(note, answerBytes: answer.count)
-        case .failure(let status): end(note, answerBytes: 0, status)
-        }
+    package func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?) {
+        end(note, answerBytes: answerBytes, hasChanges: hasChanges, areChangesNoted: false, failure)
     }
 
-    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool = false, areChangesNoted: Bool = false, _ failure: GRPCStatus? = nil) {
+    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
         defer { notes.close(note) }
         guard let member else { return }
         if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }

@@ -5,11 +5,6 @@ import Primitives
 import Telemetry
 import Transport
 
-/// A handle to an in-flight call in `AccessNotes`.
-package struct AccessNote {
-    fileprivate var place: Int32
-}
-
 struct AccessNotes {
     private struct Entry {
         var record = AccessRecord(.put)

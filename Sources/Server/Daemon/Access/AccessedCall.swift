@@ -6,6 +6,7 @@ import MVCC
 import Primitives
 
 final class AccessedCall: ToldCall {
+    let reply: Reply
     private unowned let log: AccessLog
     private let note: AccessNote
     private var hasChanges = false
@@ -14,17 +15,17 @@ final class AccessedCall: ToldCall {
     init(_ log: AccessLog, _ note: AccessNote, _ reply: Reply) {
         self.log = log
         self.note = note
-        super.init(reply)
+        self.reply = reply
     }
 
-    override func changedMany(in kv: KeyValueStore) {
+    func changedMany(in kv: KeyValueStore) {
         log.addChangedKeys(to: note, kv)
         areChangesNoted = true
     }
 
-    override func applied(hasChanges: Bool) { self.hasChanges = hasChanges }
+    func applied(hasChanges: Bool) { self.hasChanges = hasChanges }
 
-    override func end(answerBytes: Int, _ failure: GRPCStatus?) {
+    func end(answerBytes: Int, _ failure: GRPCStatus?) {
         log.end(note, answerBytes: answerBytes, hasChanges: hasChanges, areChangesNoted: areChangesNoted, failure)
     }
 }

@@ -5,14 +5,9 @@ import Primitives
 import Transport
 
 package final class ClientVersions {
-    package struct Count: Sendable {
-        package let version: Bytes
-        package var unary: UInt64 = 0
-        package var streams: UInt64 = 0
-    }
 
     /// The first entry counts calls that do not name a version.
-    package private(set) var counts = [Count(version: Bytes("unknown".utf8))]
+    package private(set) var counts = [ClientVersionCount(version: Bytes("unknown".utf8))]
     private var last = 0
 
     /// Limits the memory that clients can fill with made-up versions. All further ones share one count.
@@ -26,7 +21,7 @@ package final class ClientVersions {
     func gateway(isStream: Bool) { if isStream { counts[0].streams &+= 1 } else { counts[0].unary &+= 1 } }
 
     /// These counts together with those of additional I/O threads.
-    func counts(with others: [Count]) -> [Count] {
+    func counts(with others: [ClientVersionCount]) -> [ClientVersionCount] {
         let places = others.map { place($0.version) }
         var sum = counts
         for (place, other) in zip(places, others) { sum[place].unary += other.unary }
@@ -45,7 +40,7 @@ package final class ClientVersions {
         let isOdd = version.count > ClientVersions.versionBytesMax || counts.count >= ClientVersions.versionsMax
         let name = isOdd ? Bytes("other".utf8) : version
         if let known = counts.firstIndex(where: { $0.version == name }) { return known }
-        counts.append(Count(version: name))
+        counts.append(ClientVersionCount(version: name))
         return counts.count - 1
     }
 }

@@ -2,6 +2,7 @@
 // it answers them, and other members forward them to it. Every response follows a linearizable read (docs/spec/freshness.md).
 
 import GRPC
+import Linux
 import MVCC
 import Primitives
 import Protobuf

@@ -62,7 +62,9 @@ final class LongReads {
     private var isDue = false
     private var isLooking = false
     /// The threads that read pairs from the store. Created for the first large response.
-    private lazy var readers = (0..<min(LongReads.readersMax, LoopCount.processors)).map { _ in Worker(name: "ranges", givesWay: true) }
+    private lazy var readers = (0..<min(LongReads.readersMax, ProcessControl.processorCount)).map { _ in
+        Worker(name: "ranges", givesWay: true)
+    }
     /// The number of chunks queued for each reader.
     private lazy var tasks = [Int](repeating: 0, count: readers.count)
     /// The ranges served synchronously in the current loop iteration.
@@ -81,8 +83,7 @@ final class LongReads {
 
     /// The part of a response that is built at once. A smaller response is not a long read at all. See `RangeOptions.weight`.
     var beginningWeight: Int { arePiecesLarge ? 1 << 20 : 64 << 10 }
-    var pieceWeight: Int { arePiecesLarge ? LongReads.largePieceWeight : 32 << 10 }
-    static let largePieceWeight = 256 << 10
+    var pieceWeight: Int { arePiecesLarge ? ReplicaServer.largePieceWeight : 32 << 10 }
 
     /// The budget for synchronous range responses per loop iteration. Further large ranges are deferred (`LatePage`).
     private static let answeredMax = 512 << 10

@@ -52,14 +52,15 @@ final class QuotaService {
 
 /// Holds a write's quota reservation until the write is applied or fails.
 private final class PromisedRoom: ToldCall {
+    let reply: Reply
     private let quotas: PrefixQuotas
     private let growth: PrefixQuotas.Growth
 
     init(_ quotas: PrefixQuotas, _ growth: PrefixQuotas.Growth, _ reply: Reply) {
         self.quotas = quotas
         self.growth = growth
-        super.init(reply)
+        self.reply = reply
     }
 
-    override func end(answerBytes: Int, _ failure: GRPCStatus?) { quotas.release(growth) }
+    func end(answerBytes: Int, _ failure: GRPCStatus?) { quotas.release(growth) }
 }

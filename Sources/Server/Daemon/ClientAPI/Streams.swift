@@ -26,7 +26,7 @@ package protocol StreamOutlet: AnyObject {
 }
 
 extension StreamOutlet {
-    package var pieceBytes: Int { LongReads.largePieceWeight }
+    package var pieceBytes: Int { ReplicaServer.largePieceWeight }
 }
 
 /// The service's end of a stream.

@@ -1,8 +1,6 @@
 // The number of I/O threads. The first is the main thread, which also runs Raft and applies entries. Each additional one serves client
 // connections: TLS, HTTP/2 and small reads.
 
-import Glibc
-
 package enum LoopCount {
     /// Far more than one member can keep busy.
     package static let most = 64
@@ -17,5 +15,4 @@ package enum LoopCount {
         return processors < 4 ? 1 : processors < 8 ? 2 : 3
     }
 
-    package static var processors: Int { sysconf(Int32(_SC_NPROCESSORS_ONLN)) }
 }

@@ -92,10 +92,10 @@ enum GRPCProxyCommand {
             try running.start()
             loop.run()
             withExtendedLifetime(signals) {}
-            if let ended, getpid() != 1 { Process.endBy(ended) }
+            if let ended, getpid() != 1 { ProcessControl.endBy(ended) }
             return 0
         } catch {
-            ServerProgram.complain("\(error)")
+            ProcessControl.printError("\(error)")
             return 1
         }
     }

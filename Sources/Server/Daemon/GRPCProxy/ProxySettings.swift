@@ -7,6 +7,7 @@ import GRPC
 import Linux
 import Primitives
 import TLS
+import Transport
 
 struct ProxySettings {
     struct Refusal: Error, CustomStringConvertible {

@@ -2,6 +2,7 @@
 
 import CLI
 import Glibc
+import Linux
 import Primitives
 
 enum FrontCommand {
@@ -17,19 +18,19 @@ enum FrontCommand {
         do throws(CommandLineFailure) {
             switch try CommandLineParser(root, prefixMatching: false, isStrict: isStrict).parse(words) {
             case .help(let path, let command):
-                Process.write(usage.help(path, command), to: STDOUT_FILENO)
+                ProcessControl.write(usage.help(path, command), to: STDOUT_FILENO)
                 return 0
             case .unknownHelpTopic(let topic):
-                ServerProgram.complain("Unknown help topic \(topic)")
+                ProcessControl.printError("Unknown help topic \(topic)")
                 return 0
             case .run(let parsed):
                 guard let stray = parsed.words.first else { return serve(parsed.values, words) }
-                ServerProgram.complain("Error: \(GoText.quote(stray)) is not a flag of \(parsed.name)")
+                ProcessControl.printError("Error: \(GoText.quote(stray)) is not a flag of \(parsed.name)")
                 return 1
             }
         } catch {
-            ServerProgram.complain("Error: \(error)")
-            if case .badFlag(_, let path, let command) = error { ServerProgram.complain(usage.text(path, command)) }
+            ProcessControl.printError("Error: \(error)")
+            if case .badFlag(_, let path, let command) = error { ProcessControl.printError(usage.text(path, command)) }
             return error.exitCode(isStrict: isStrict)
         }
     }

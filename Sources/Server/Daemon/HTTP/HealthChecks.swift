@@ -1,6 +1,7 @@
 // `/health`, `/livez` and `/readyz`: which checks run, in which order, and the exact bodies that existing probes and load balancers
 // parse.
 
+import HTTP1
 import Primitives
 
 /// The facts that the checks use. The member collects them.

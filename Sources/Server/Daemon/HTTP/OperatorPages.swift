@@ -8,15 +8,6 @@ import Linux
 import Primitives
 import Transport
 
-/// The format version of the member's data directory.
-package struct StorageFormat: Sendable, Equatable {
-    /// The current format, and the newest one that this release can write.
-    package var current: Int
-    package var newest: Int
-
-    package init(current: Int, newest: Int) { (self.current, self.newest) = (current, newest) }
-}
-
 package final class OperatorPages: CertificateObserver {
     package static let prefix = "/covey/"
 

@@ -35,10 +35,19 @@ final class ShownState: Sendable {
     }
 }
 
+/// The number of calls from one version of the client library.
+package struct ClientVersionCount: Sendable {
+    package let version: Bytes
+    package var unary: UInt64 = 0
+    package var streams: UInt64 = 0
+
+    package init(version: Bytes) { self.version = version }
+}
+
 final class ReadWindow: Sendable {
     let shown = Mutex<ShownState?>(nil)
     /// The number of reads that the I/O thread has served, by client version.
-    let answered = Mutex<[ClientVersions.Count]>([])
+    let answered = Mutex<[ClientVersionCount]>([])
 }
 
 /// The main thread's handles to all views.
@@ -48,7 +57,7 @@ struct ReadWindows {
     /// How often users or roles may have changed.
     var permissions: UInt64 = 0
 
-    var answered: [ClientVersions.Count] { windows.flatMap { window in window.answered.withLock { $0 } } }
+    var answered: [ClientVersionCount] { windows.flatMap { window in window.answered.withLock { $0 } } }
 
     mutating func add() -> ReadWindow {
         windows.append(ReadWindow())

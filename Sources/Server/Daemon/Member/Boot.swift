@@ -44,7 +44,7 @@ package enum BootError: Error, CustomStringConvertible {
 }
 
 /// The names and peer URLs of a new cluster, as given by --initial-cluster.
-package struct InitialCluster: Sendable {
+package struct BootstrapCluster: Sendable {
     package var token: String
     package var members: [(name: String, peerURLs: [String])]
     package var ownName: String
@@ -94,6 +94,15 @@ package struct StateParts {
     }
 }
 
+/// The format version of the member's data directory.
+package struct StorageFormat: Sendable, Equatable {
+    /// The current format, and the newest one that this release can write.
+    package var current: Int
+    package var newest: Int
+
+    package init(current: Int, newest: Int) { (self.current, self.newest) = (current, newest) }
+}
+
 /// A locked data directory, before there is a member.
 package struct BootDirectory {
     let directory: DataDirectory
@@ -122,7 +131,7 @@ package struct BootDirectory {
 
     /// Creates a member of a new cluster. Its log begins with one membership entry per member. All members with the same compatibility
     /// version, including etcd members, write exactly the same bytes.
-    package func create(_ cluster: InitialCluster, level: Level = .usual) throws(BootError) {
+    package func create(_ cluster: BootstrapCluster, level: Level = .usual) throws(BootError) {
         let ids = cluster.ids
         guard let own = cluster.members.firstIndex(where: { $0.name == cluster.ownName }) else {
             throw .refused("couldn't find local name \"\(cluster.ownName)\" in the initial cluster configuration")

@@ -3,6 +3,7 @@
 import Crypto
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import Raft
@@ -22,7 +23,8 @@ extension BootDirectory {
     /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
     var isInDoubt: Bool {
         Disk.exists(directory.store)
-            && (Disk.exists(directory.damageFile) || Disk.exists(directory.trialFile) || Process.variable(DamagedStore.variable) != nil)
+            && (Disk.exists(directory.damageFile) || Disk.exists(directory.trialFile)
+                || ProcessControl.variable(DamagedStore.variable) != nil)
     }
 
     /// The damage that the previous process recorded, if any.

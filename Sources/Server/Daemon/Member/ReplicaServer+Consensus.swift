@@ -172,7 +172,7 @@ extension ReplicaServer {
         applyTimes?.begin()
         let end = sliceEnd(least: 2_000_000)
         var last = entries.last?.index ?? before
-        if sendLarge != nil { state.answerWeightMax = LongReads.largePieceWeight }
+        if sendLarge != nil { state.answerWeightMax = ReplicaServer.largePieceWeight }
         // Entries that the store already has are skipped. Raft learns its own configuration from the list in the store.
         for place in entries.indices where !core.hasApplied(entries[place]) {
             let entry = entries[place]
@@ -246,7 +246,7 @@ extension ReplicaServer {
     private func succeed(_ reply: Reply, _ hasChanges: Bool) {
         switch reply {
         case .noted(let call, let note):
-            accessLog?.end(note, answerBytes: output.count, hasChanges: hasChanges)
+            accessLog?.end(note, answerBytes: output.count, hasChanges: hasChanges, nil)
             succeed(.call(call), hasChanges)
         case .call(let call) where state.answerRest == nil: server?.reply(call) { $0.append(contentsOf: output) }
         case .call, .body, .pieces, .nobody:

@@ -66,6 +66,9 @@ package final class ReplicaServer {
         var compactsTo: Int64 = 0
     }
 
+    /// The size of one chunk of a large response; see `RangeOptions.weight`.
+    static var largePieceWeight: Int { 256 << 10 }
+
     typealias Proposal = WaitingProposals.Proposal
 
     package let settings: Settings
@@ -95,7 +98,7 @@ package final class ReplicaServer {
     package var onAlarmsChanged: () -> Void = {}
     package var onPermissionsChanged: () -> Void = {}
     /// Completes access log records. `followExpiry` returns the reply that records the keys of an expired lease.
-    var accessLog: AccessLog?
+    var accessLog: (any AccessRecorder)?
     var followExpiry: () -> Reply = { .nobody }
     /// Streams a large response: its encoded beginning, then the remainder. If nil, responses are encoded in full.
     var sendLarge: ((Reply, Bytes, AnswerRest) -> Void)?

@@ -15,7 +15,7 @@ package enum Reply {
     case pieces(PieceTaker)
     case nobody
     /// Another reply, wrapped by an interceptor that observes its completion.
-    case told(ToldCall)
+    case told(any ToldCall)
 
     /// The underlying gRPC call, if any.
     var call: Call? {
@@ -27,7 +27,7 @@ package enum Reply {
     }
 
     /// Notifies the interceptors that a large response has started, or has failed to. The client may take minutes to read the remainder.
-    func began(_ log: AccessLog?, answerBytes: Int, _ failure: GRPCStatus?) {
+    func began(_ log: (any AccessRecorder)?, answerBytes: Int, _ failure: GRPCStatus?) {
         switch self {
         case .noted(_, let note): log?.end(note, answerBytes: answerBytes, failure)
         case .told(let told):

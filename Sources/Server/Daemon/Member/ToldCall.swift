@@ -4,36 +4,41 @@ import GRPC
 import MVCC
 import Primitives
 
-package class ToldCall {
-    let reply: Reply
+package protocol ToldCall: AnyObject {
+    var reply: Reply { get }
 
-    init(_ reply: Reply) { self.reply = reply }
+    /// Called when a read has finished waiting and is about to be served.
+    func reading()
+
+    /// Called when a long entry has made its changes and can still yield, which is the time to iterate over them. They are not visible yet.
+    func changedMany(in kv: KeyValueStore)
+
+    /// Called when a write has been applied, just before its response is sent.
+    func applied(hasChanges: Bool)
+
+    /// Called when the response is about to be sent.
+    func end(answerBytes: Int, _ failure: GRPCStatus?)
+}
+
+extension ToldCall {
+    package func reading() {}
+    package func changedMany(in kv: KeyValueStore) {}
+    package func applied(hasChanges: Bool) {}
 
     /// The innermost reply, which receives the response.
-    final var target: Reply { if case .told(let next) = reply { next.target } else { reply } }
+    var target: Reply { if case .told(let next) = reply { next.target } else { reply } }
 
     /// Calls `event` for this interceptor and all nested ones.
-    final func tellAll(_ event: (ToldCall) -> Void) {
+    func tellAll(_ event: (any ToldCall) -> Void) {
         event(self)
         if case .told(let next) = reply { next.tellAll(event) }
     }
 
-    /// Called when a read has finished waiting and is about to be served.
-    func reading() {}
-
-    /// Called when a long entry has made its changes and can still yield, which is the time to iterate over them. They are not visible yet.
-    func changedMany(in kv: KeyValueStore) {}
-
-    /// Called when a write has been applied, just before its response is sent.
-    func applied(hasChanges: Bool) {}
-
-    /// Called when the response is about to be sent.
-    final func end(_ result: Result<Bytes, GRPCStatus>) {
+    func end(_ result: Result<Bytes, GRPCStatus>) {
         switch result {
         case .success(let answer): end(answerBytes: answer.count, nil)
         case .failure(let status): end(answerBytes: 0, status)
         }
     }
 
-    func end(answerBytes: Int, _ failure: GRPCStatus?) {}
 }

@@ -8,7 +8,7 @@ extension GRPCServer {
     /// `report` is called if the additional I/O threads cannot be started.
     convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
         self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
-        let loops = LoopCount.chosen(configuration.loops, processors: LoopCount.processors)
+        let loops = LoopCount.chosen(configuration.loops, processors: ProcessControl.processorCount)
         do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.loops > 0) } catch {
             report("failed to start I/O threads; serving clients on the main thread only: \(error)")
         }

@@ -40,7 +40,7 @@ struct DataOfEtcd {
             ) { message, fields in logger.log(.info, message, list: fields.map { ($0.0, .text($0.1)) }) }
         }
         // The whole data has to be read and written, which may take minutes.
-        let reason = configuration.importsEtcdData ? Process.endedBySignals(ask) : ask()
+        let reason = configuration.importsEtcdData ? ProcessControl.endedBySignals(ask) : ask()
         return reason.map { ($0, isForGood) }
     }
 

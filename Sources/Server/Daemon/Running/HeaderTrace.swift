@@ -3,14 +3,15 @@
 
 import CLI
 import HTTP2
+import Linux
 import Transport
 
 enum HeaderTrace {
     private static let secrets = ["authorization", "token", "cookie"]
 
     static func begin(on server: GRPCServer) {
-        guard isWanted(Process.variable("GODEBUG") ?? "") else { return }
-        server.observeHead = { ServerProgram.complain(text($0)) }
+        guard isWanted(ProcessControl.variable("GODEBUG") ?? "") else { return }
+        server.observeHead = { ProcessControl.printError(text($0)) }
     }
 
     static func isWanted(_ settings: String) -> Bool { settings.split(separator: ",").contains("http2debug=2") }

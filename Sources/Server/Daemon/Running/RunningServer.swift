@@ -218,7 +218,7 @@ final class RunningServer {
         let joining = Joining(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
         self.joining = joining
         if configuration.initialClusterState == .new {
-            let new = InitialCluster(
+            let new = BootstrapCluster(
                 token: configuration.initialClusterToken,
                 members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
             guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
@@ -243,7 +243,7 @@ final class RunningServer {
         var configuration = configuration
         // The ids of the cluster and its members are derived from the token.
         configuration.initialClusterToken = configuration.discovery.token
-        let own = InitialCluster(
+        let own = BootstrapCluster(
             token: configuration.initialClusterToken,
             members: [(configuration.name, configuration.advertisePeerURLs.map(\.description))], ownName: configuration.name)
         let (logger, mailbox, found) = (logger, loop.mailbox, configuration)
@@ -491,7 +491,7 @@ final class RunningServer {
             let twin = configuration.listenClientURLs.first { $0 != url && $0.address == url.address }
             if let twin, twin.usesTLS { continue }
             try listen(url, into: \.clientListeners) { [weak self] descriptor in
-                guard let self else { return Process.close(descriptor) }
+                guard let self else { return ProcessControl.close(descriptor) }
                 add(
                     descriptor, url, admission, takesCleartext: twin != nil,
                     grpcOnly: !configuration.listenClientHTTPURLs.isEmpty)
@@ -499,13 +499,13 @@ final class RunningServer {
         }
         for url in configuration.listenClientHTTPURLs {
             try listen(url, into: \.clientListeners) { [weak self] descriptor in
-                guard let self else { return Process.close(descriptor) }
+                guard let self else { return ProcessControl.close(descriptor) }
                 add(descriptor, url, admission, httpOnly: true)
             }
         }
         for url in configuration.listenMetricsURLs where includingMetrics {
             try listen(url, into: \.otherListeners) { [weak self] descriptor in
-                guard let self else { return Process.close(descriptor) }
+                guard let self else { return ProcessControl.close(descriptor) }
                 metrics().add(descriptor, tls: session(url), httpOnly: true)
             }
         }
@@ -515,14 +515,14 @@ final class RunningServer {
         _ descriptor: Int32, _ url: MemberURL, _ admission: ClientAdmission, takesCleartext: Bool = false, grpcOnly: Bool = false,
         httpOnly: Bool = false
     ) {
-        guard let server else { return Process.close(descriptor) }
+        guard let server else { return ProcessControl.close(descriptor) }
         let session = session(url)
         var judge: GRPCServer.Admission?
         if !admission.isOpen {
             let remote = Socket.peer(descriptor)?.host ?? ""
             // A client without a certificate can only be admitted by its address, not by its name.
             guard session != nil, !takesCleartext else {
-                guard admission.admits(nil, from: remote) else { return Process.close(descriptor) }
+                guard admission.admits(nil, from: remote) else { return ProcessControl.close(descriptor) }
                 return server.add(descriptor, tls: session, takesCleartext: takesCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly)
             }
             judge = { [weak self] peer, decide in

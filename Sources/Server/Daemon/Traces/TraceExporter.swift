@@ -60,8 +60,11 @@ final class TraceExporter {
         isSending = true
         let batch = Array(waiting.prefix(Self.batchMax))
         waiting.removeFirst(batch.count)
-        let message = message(batch)
-        var request = CallRequest(path: Self.path, message: GRPCProxy.framed(message.rawSpan))
+        var framed: Bytes = []
+        let start = GRPCFraming.reserveHeader(in: &framed)
+        framed += message(batch)
+        GRPCFraming.setLength(headerAt: start, in: &framed)
+        var request = CallRequest(path: Self.path, message: framed)
         request.deadline = .after(.seconds(10))
         lastID += 1
         pool.submit(lastID, request, Delivery { [weak self] in self?.sent(batch, $0) })

@@ -6,6 +6,7 @@ import Linux
 import Primitives
 
 final class TracedCall: ToldCall {
+    let reply: Reply
     private let tracer: Tracer
     private unowned let member: ReplicaServer
     private var span: TraceSpan
@@ -21,7 +22,7 @@ final class TracedCall: ToldCall {
             self.work = tracer.part(work.name, of: span, from: span.start)
             self.work?.attributes = work.attributes
         }
-        super.init(reply)
+        self.reply = reply
     }
 
     private func note(_ name: String, _ start: UInt64, _ end: UInt64) {
@@ -29,9 +30,9 @@ final class TracedCall: ToldCall {
         tracer.finish(tracer.part(name, of: work ?? span, from: start, to: end))
     }
 
-    override func reading() { if asksOthers, !member.readsAtOnce { note("agreement", span.start, Linux.Clock.monotonic()) } }
+    func reading() { if asksOthers, !member.readsAtOnce { note("agreement", span.start, Linux.Clock.monotonic()) } }
 
-    override func applied(hasChanges: Bool) {
+    func applied(hasChanges: Bool) {
         let now = Linux.Clock.monotonic()
         let committed = max(member.loop.now, span.start, member.lastSync.ended)
         if let disk = member.written(since: span.start) {
@@ -44,7 +45,7 @@ final class TracedCall: ToldCall {
         note("apply", committed, now)
     }
 
-    override func end(answerBytes: Int, _ failure: GRPCStatus?) {
+    func end(answerBytes: Int, _ failure: GRPCStatus?) {
         let now = Linux.Clock.monotonic()
         if var work {
             work.end = now

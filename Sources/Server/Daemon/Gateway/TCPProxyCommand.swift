@@ -9,7 +9,7 @@ import Systemd
 import Telemetry
 import Transport
 
-enum GatewayCommand {
+enum TCPProxyCommand {
     private static let start = Command(
         "start", "", "start the gateway",
         options: [
@@ -64,10 +64,10 @@ enum GatewayCommand {
             loop.run()
             listener.stop()
             withExtendedLifetime(signals) {}
-            if let ended, getpid() != 1 { Process.endBy(ended) }
+            if let ended, getpid() != 1 { ProcessControl.endBy(ended) }
             return 0
         } catch {
-            ServerProgram.complain("\(error)")
+            ProcessControl.printError("\(error)")
             return 1
         }
     }

@@ -1,16 +1,15 @@
 // A background thread for long work. Results are delivered on the loop that submitted the work.
 
-import Linux
 import Primitives
 
-final class Worker {
+package final class Worker {
     private let queue = BlockingQueue<@Sendable () -> Void>()
     private let thread: BackgroundThread
 
     /// `isModest`: run at low priority.
     /// `givesWay`: yield the CPU between tasks. Otherwise the kernel could run many short tasks for milliseconds while the WAL thread
     /// waits.
-    init(name: String, isModest: Bool = false, givesWay: Bool = false) {
+    package init(name: String, isModest: Bool = false, givesWay: Bool = false) {
         let queue = queue
         thread = BackgroundThread(name: name) {
             if isModest { BackgroundThread.yieldToOthers() }
@@ -28,7 +27,7 @@ final class Worker {
         thread.join()
     }
 
-    func run<Result: Sendable>(
+    package func run<Result: Sendable>(
         _ loop: EventLoop, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
     ) {
         let mailbox = loop.mailbox
@@ -41,8 +40,8 @@ final class Worker {
 }
 
 /// Carries an object that belongs to the loop's thread through another thread and back, untouched.
-struct LoopBound<Value>: @unchecked Sendable {
+package struct LoopBound<Value>: @unchecked Sendable {
     // Created and used only on the loop's thread. Other threads merely hold a reference.
-    let value: Value
-    init(_ value: Value) { self.value = value }
+    package let value: Value
+    package init(_ value: Value) { self.value = value }
 }

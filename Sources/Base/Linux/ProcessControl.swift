@@ -1,9 +1,9 @@
-// Reads the environment, files and other facts about this process.
+// The environment, standard streams and signal handling of this process.
 
 import Glibc
 
-enum Process {
-    static func environment() -> [String] {
+package enum ProcessControl {
+    package static func environment() -> [String] {
         var result: [String] = []
         var next = unsafe environ
         while let entry = unsafe next.pointee {
@@ -13,27 +13,12 @@ enum Process {
         return result
     }
 
-    static func variable(_ name: String) -> String? {
+    package static func variable(_ name: String) -> String? {
         guard let value = unsafe getenv(name) else { return nil }
         return unsafe String(cString: value)
     }
 
-    static func read(_ path: String) -> Result<[UInt8], ServerCommandLine.FileUnreadable> {
-        let file = unsafe fopen(path, "r")
-        guard let file = unsafe file else {
-            return .failure(ServerCommandLine.FileUnreadable(unsafe String(cString: strerror(errno)).lowercased()))
-        }
-        defer { unsafe fclose(file) }
-        var bytes: [UInt8] = []
-        var buffer = [UInt8](repeating: 0, count: 65536)
-        while true {
-            let count = unsafe fread(&buffer, 1, buffer.count, file)
-            if count == 0 { return .success(bytes) }
-            bytes += buffer[..<count]
-        }
-    }
-
-    static func write(_ text: String, to descriptor: Int32) {
+    package static func write(_ text: String, to descriptor: Int32) {
         var rest = Array(text.utf8)[...]
         while !rest.isEmpty {
             let count = unsafe rest.withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress, $0.count) }
@@ -42,11 +27,16 @@ enum Process {
         }
     }
 
-    static func close(_ descriptor: Int32) { _ = Glibc.close(descriptor) }
+    /// Writes a line to stderr.
+    package static func printError(_ text: String) { write(text + "\n", to: STDERR_FILENO) }
+
+    package static var processorCount: Int { sysconf(Int32(_SC_NPROCESSORS_ONLN)) }
+
+    package static func close(_ descriptor: Int32) { _ = Glibc.close(descriptor) }
 
     /// For long work before the loop runs that can be interrupted anywhere without harm. Signals end the process at once. They need
     /// a handler, because the first process of a container ignores signals without one.
-    static func endedBySignals<Result>(_ work: () -> Result) -> Result {
+    package static func endedBySignals<Result>(_ work: () -> Result) -> Result {
         let signals = [SIGTERM, SIGINT]
         var set = sigset_t()
         unsafe sigemptyset(&set)
@@ -63,7 +53,7 @@ enum Process {
     }
 
     /// Ends the process by the signal itself, so that the parent can see the cause.
-    static func endBy(_ signal: Int32) {
+    package static func endBy(_ signal: Int32) {
         Glibc.signal(signal, SIG_DFL)
         var set = sigset_t()
         unsafe sigemptyset(&set)

@@ -1,0 +1,4 @@
+/// From sysexits.h.
+enum ExitCode {
+    static let configuration: Int32 = 78
+}
