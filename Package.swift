@@ -92,11 +92,35 @@ let package = Package(
         module("ReplicaCore", "Sources/Server/ReplicaCore", ["Formats", "GRPC", "MVCC", "Primitives", "Raft", "StateMachine"]),
         module("RaftWire", "Sources/Server/RaftWire", ["Primitives", "Protobuf", "Raft"]),
         module(
+            "RaftTransport", "Sources/Server/RaftTransport",
+            [
+                "CLI", "Compatibility", "Formats", "HTTP1", "LMDB", "Linux", "MVCC", "Primitives", "Raft", "RaftWire", "StateMachine",
+                "TLS", "Telemetry", "Transport", "WAL",
+            ]),
+        module(
+            "Replica", "Sources/Server/Replica",
+            [
+                "CLI", "Compatibility", "Crypto", "Formats", "GRPC", "LMDB", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
+                "RaftTransport", "ReplicaCore", "StateMachine", "Systemd", "Telemetry", "Transport", "WAL",
+            ]),
+        module(
+            "API", "Sources/Server/API",
+            [
+                "CLI", "Compatibility", "CoveyClient", "Crypto", "GRPC", "LMDB", "Linux", "MVCC", "Primitives", "Protobuf", "Raft",
+                "RaftTransport", "Replica", "StateMachine", "Telemetry", "Transport",
+            ]),
+        module(
+            "HTTPAPI", "Sources/Server/HTTPAPI",
+            [
+                "API", "Compatibility", "GRPC", "HTTP1", "JSON", "Linux", "MVCC", "Primitives", "Protobuf", "RaftTransport", "Replica",
+                "StateMachine", "Transport",
+            ]),
+        module(
             "Daemon", "Sources/Server/Daemon",
             [
-                "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "HTTP2", "JSON", "LMDB", "Linux",
-                "MVCC", "Primitives", "Protobuf", "Raft", "RaftWire", "ReplicaCore", "StateMachine", "Systemd", "TLS", "Telemetry",
-                "Transport", "WAL", "YAML",
+                "API", "CLI", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "LMDB",
+                "Linux", "MVCC", "Primitives", "Protobuf", "Raft", "RaftTransport", "Replica", "StateMachine", "Systemd", "TLS",
+                "Telemetry", "Transport", "WAL", "YAML",
             ]),
 
         // Cluster
@@ -159,9 +183,15 @@ let package = Package(
                 "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry",
                 "Transport",
             ]),
+        module(
+            "Proxies", "Sources/Tools/Proxies",
+            [
+                "CLI", "CLinux", "CoveyClient", "Crypto", "GRPC", "HTTP1", "JSON", "Linux", "Primitives", "Protobuf", "RaftTransport",
+                "Systemd", "TLS", "Telemetry", "Transport",
+            ]),
         tool(
             "covey", "Sources/Tools/covey",
-            ["Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives"]),
+            ["Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives", "Proxies"]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
         // Client
@@ -215,14 +245,15 @@ let package = Package(
         tests(
             "ServerTests", "Tests/Unit/Server",
             [
-                "CLI", "CoveyClient", "Crypto", "Daemon", "GRPC", "HTTP1", "HTTP2", "JSON", "Linux", "MVCC", "Planner", "Primitives",
-                "Protobuf", "ReplicaCore", "StateMachine", "Telemetry", "TestSupport", "Transport",
+                "API", "CLI", "CoveyClient", "Crypto", "Daemon", "GRPC", "HTTP1", "HTTP2", "HTTPAPI", "JSON", "Linux", "MVCC", "Planner",
+                "Primitives", "Protobuf", "Proxies", "RaftTransport", "Replica", "ReplicaCore", "StateMachine", "Telemetry", "TestSupport",
+                "Transport",
             ], data: true),
         tests(
             "RaftTransportTests", "Tests/Unit/RaftTransport",
             [
-                "Crypto", "Daemon", "Formats", "HTTP1", "LMDB", "Linux", "MVCC", "Primitives", "Raft", "RaftWire", "StateMachine", "TLS",
-                "TestSupport", "Transport",
+                "Crypto", "Formats", "HTTP1", "LMDB", "Linux", "MVCC", "Primitives", "Raft", "RaftTransport", "RaftWire", "StateMachine",
+                "TLS", "TestSupport", "Transport",
             ], data: true),
         tests(
             "EtcdctlTests", "Tests/Unit/Etcdctl",

@@ -10,6 +10,7 @@ import Etcdutl
 import Glibc
 import Linux
 import Primitives
+import Proxies
 
 @main enum Program {
     static func main() {

@@ -457,7 +457,7 @@ private func notices(_ outcome: ServerCommandLine.Outcome) -> [ServerCommandLine
         let folder = "/" + #filePath.split(separator: "/").dropLast(4).joined(separator: "/") + "/Sources/Server/Daemon/"
         let files = [
             "Configuration/ServerConfiguration+Options", "Configuration/ServerConfiguration+Checks", "Configuration/ServerCommandLine",
-            "ServerProgram",
+            "ServerCommand",
         ].map { folder + $0 + ".swift" }
         let sources = Subprocess.run("/bin/cat", files)
         #expect(sources.status == 0, "\(sources.output)")

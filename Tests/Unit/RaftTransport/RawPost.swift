@@ -1,10 +1,10 @@
 // Sends requests exactly as written, valid or not, and returns the response byte for byte.
 
-import Daemon
 import Glibc
 import HTTP1
 import Linux
 import Primitives
+import RaftTransport
 import Transport
 
 final class RawConnection: EventHandler {

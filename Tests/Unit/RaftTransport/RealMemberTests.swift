@@ -1,10 +1,10 @@
 // Joins a real etcd 3.5.1 as the second member of its cluster of two, which cannot start without us.
 
-import Daemon
 import Glibc
 import Linux
 import Primitives
 import Raft
+import RaftTransport
 import StateMachine
 import TestSupport
 import Testing

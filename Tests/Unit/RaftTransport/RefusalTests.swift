@@ -1,10 +1,10 @@
 // The peer port answers invalid requests exactly as a real member does, to the byte.
 
-import Daemon
 import Glibc
 import Linux
 import Primitives
 import Raft
+import RaftTransport
 import RaftWire
 import Testing
 

@@ -1,6 +1,5 @@
 // Snapshots with their databases are sent from member to member.
 
-import Daemon
 import Formats
 import Glibc
 import LMDB
@@ -8,6 +7,7 @@ import Linux
 import MVCC
 import Primitives
 import Raft
+import RaftTransport
 import RaftWire
 import Testing
 

@@ -1,11 +1,11 @@
 // Connections between members that authenticate each other with certificates.
 
 import Crypto
-import Daemon
 import Glibc
 import Linux
 import Primitives
 import Raft
+import RaftTransport
 import TLS
 import Testing
 

@@ -1,11 +1,11 @@
 // Members without Raft: transports on one loop, and owners that record what they receive.
 
-import Daemon
 import Formats
 import Glibc
 import Linux
 import Primitives
 import Raft
+import RaftTransport
 import TLS
 import TestSupport
 import Testing

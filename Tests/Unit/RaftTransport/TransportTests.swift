@@ -1,10 +1,10 @@
 // Two transports that exchange messages, and everything that can go wrong between them.
 
-import Daemon
 import Glibc
 import Linux
 import Primitives
 import Raft
+import RaftTransport
 import TestSupport
 import Testing
 

@@ -11,7 +11,9 @@ import TestSupport
 import Testing
 import Transport
 
+@testable import API
 @testable import Daemon
+@testable import Replica
 
 @Suite struct AccessLogTests {
     private struct NoPasswords: PasswordHasher {

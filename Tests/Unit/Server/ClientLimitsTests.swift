@@ -4,7 +4,8 @@ import Primitives
 import Protobuf
 import Testing
 
-@testable import Daemon
+@testable import API
+@testable import Replica
 
 @Suite struct ClientLimitsTests {
     private let second: UInt64 = 1_000_000_000

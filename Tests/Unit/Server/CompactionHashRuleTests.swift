@@ -3,6 +3,7 @@ import Testing
 
 @testable import Daemon
 @testable import MVCC
+@testable import RaftTransport
 
 @Suite struct CompactionHashRuleTests {
     private static let leader = MemberID(1)

@@ -1,7 +1,7 @@
 import Primitives
 import Testing
 
-@testable import Daemon
+@testable import API
 
 @Suite struct FairQueueTests {
     private func origin(_ host: String, _ connection: Int32) -> FairQueue<String>.Origin { .init(host: host, connection: connection) }

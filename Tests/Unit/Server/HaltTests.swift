@@ -7,7 +7,7 @@ import StateMachine
 import TestSupport
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct HaltTests {
     private struct NoHashes: PasswordHasher {

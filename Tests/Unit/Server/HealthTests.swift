@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Daemon
+@testable import HTTPAPI
 
 @Suite struct HealthTests {
     @Test func `healthy`() {

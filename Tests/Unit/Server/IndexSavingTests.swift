@@ -9,6 +9,7 @@ import Testing
 
 @testable import Daemon
 @testable import MVCC
+@testable import Replica
 
 @Suite struct IndexSavingTests {
     @Test func `a member saves its index when much was written, and the next start uses it`() throws {

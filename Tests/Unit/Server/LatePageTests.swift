@@ -7,7 +7,7 @@ import Protobuf
 import StateMachine
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct LatePageTests {
     @Test func `concurrent large ranges are spread over loop iterations`() throws {

@@ -9,7 +9,7 @@ import Protobuf
 import StateMachine
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct LongEntryTests {
     enum Way: CaseIterable { case delete, txn, lease, txnWithRange }

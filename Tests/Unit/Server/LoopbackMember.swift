@@ -11,7 +11,9 @@ import StateMachine
 import TestSupport
 import Transport
 
-@testable import Daemon
+@testable import API
+@testable import HTTPAPI
+@testable import Replica
 
 final class LoopbackMember {
     private struct NoPasswords: PasswordHasher {

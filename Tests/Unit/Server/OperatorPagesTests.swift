@@ -4,7 +4,8 @@ import Planner
 import Testing
 import Transport
 
-@testable import Daemon
+@testable import HTTPAPI
+@testable import Replica
 
 /// Which clients still use certificates of a CA, and who may ask for that list.
 @Suite struct OperatorPagesTests {

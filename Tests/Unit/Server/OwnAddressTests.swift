@@ -1,7 +1,7 @@
 import Linux
 import Testing
 
-@testable import Daemon
+@testable import Proxies
 
 @Suite struct OwnAddressTests {
     @Test(arguments: [

@@ -1,7 +1,7 @@
 import Primitives
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct PendingProposalsTests {
     private func table() -> PendingProposals<Int> {

@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Daemon
+@testable import Proxies
 
 @Suite struct ProxyOrderTests {
     private func order(_ targets: [(Int, Int)]) -> ProxyOrder {

@@ -10,7 +10,8 @@ import TestSupport
 import Testing
 import Transport
 
-@testable import Daemon
+@testable import API
+@testable import Replica
 
 @Suite struct QuotaServiceTests {
     private struct NoPasswords: PasswordHasher {

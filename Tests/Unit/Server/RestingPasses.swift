@@ -3,8 +3,8 @@
 import MVCC
 import StateMachine
 
-@testable import Daemon
 @testable import Primitives
+@testable import Replica
 
 final class RestingPasses {
     private var offers = 0

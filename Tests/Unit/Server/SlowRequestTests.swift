@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct SlowRequestTests {
     @Test func `slow request logs are rate-limited and count suppressed lines`() {

@@ -9,7 +9,8 @@ import TestSupport
 import Testing
 import Transport
 
-@testable import Daemon
+@testable import API
+@testable import Replica
 
 @Suite struct SnapshotStreamTests {
     private struct NoPasswords: PasswordHasher {

@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct SyncPolicyTests {
     private let quick: UInt64 = 1_000_000

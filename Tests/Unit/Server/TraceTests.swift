@@ -7,7 +7,8 @@ import Protobuf
 import Testing
 import Transport
 
-@testable import Daemon
+@testable import API
+@testable import Replica
 
 @Suite struct TraceTests {
     private static let caller = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331"

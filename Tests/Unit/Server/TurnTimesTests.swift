@@ -1,6 +1,6 @@
 import Testing
 
-@testable import Daemon
+@testable import Replica
 
 @Suite struct TurnTimesTests {
     @Test func `iterations are counted in histogram buckets`() {

@@ -1,5 +1,6 @@
 // Builds the configuration from option values, whatever their source.
 
+import API
 import CLI
 import Compatibility
 import Primitives

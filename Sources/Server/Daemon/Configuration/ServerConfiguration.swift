@@ -1,5 +1,6 @@
 // The server's settings: typed, complete and validated. The rest of the server never reads a flag.
 
+import API
 import CLI
 import Compatibility
 import Primitives

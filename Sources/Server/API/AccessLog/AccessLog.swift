@@ -1,0 +1,175 @@
+// The access log records which client accessed which keys. When it is enabled, it wraps the RPC handlers; when it is disabled, it costs
+// nothing. The main thread only copies each call's keys and counters. Another thread formats and writes the lines a few milliseconds later.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Replica
+import StateMachine
+import Telemetry
+import Transport
+
+package final class AccessLog: AccessRecorder {
+    /// Selects the calls to record.
+    package struct Wanted: Sendable, Equatable {
+        package var reads: Bool
+        package var writes: Bool
+        /// Empty: all keys.
+        package var prefixes: [Bytes]
+
+        package init(reads: Bool = false, writes: Bool = true, prefixes: [Bytes] = []) {
+            self.reads = reads
+            self.writes = writes
+            self.prefixes = prefixes
+        }
+
+        /// Whether a key or range overlaps one of the prefixes. `end` is as in requests: empty for one key, a zero byte for no upper bound.
+        package func touches(_ key: RawSpan, _ end: RawSpan) -> Bool {
+            if prefixes.isEmpty { return true }
+            return prefixes.contains { prefix in
+                let head = key.extracting(first: min(key.byteCount, prefix.count))
+                if head.elementsEqual(prefix.rawSpan) { return true }
+                guard end.byteCount > 0 else { return false }
+                // The range begins before the prefix, and reaches into it.
+                let isOpen = end.byteCount == 1 && end[byte: 0] == 0
+                return key.compare(prefix.rawSpan) < 0 && (isOpen || end.compare(prefix.rawSpan) > 0)
+            }
+        }
+    }
+
+    package struct Settings: Sendable, Equatable {
+        /// A file path or the journal. Empty disables the log.
+        package var output = ""
+        package var wanted = Wanted()
+        package var rotation = LogRotation()
+
+        package init() {}
+    }
+
+    /// How long a record is buffered before it is handed to the writer thread.
+    private static let delay: UInt64 = 50_000_000
+
+    let wanted: Wanted
+    /// Identifies the callers and provides the store's revision.
+    unowned var member: ReplicaServer?
+    private let loop: EventLoop
+    private let writer: AccessWriter
+    private var notes: AccessNotes
+    private var refusalBudget: RefusalBudget
+    /// Refused calls that were only counted, since the start, and how many of them the log has reported.
+    package private(set) var omittedRefusals = 0
+    private var reportedRefusals = 0
+    private var isFlushScheduled = false
+    /// Clock readings, cached for the loop iteration in which the last call completed.
+    private var turn: UInt64 = 0
+    private var monotonic: UInt64 = 0
+    private var wall: UInt64 = 0
+
+    package init(_ settings: Settings, _ loop: EventLoop) throws(SystemError) {
+        wanted = settings.wanted
+        notes = AccessNotes(wanted)
+        refusalBudget = RefusalBudget(fileMegabytes: settings.rotation.maxSizeMegabytes)
+        self.loop = loop
+        writer = try AccessWriter(to: settings.output, settings.rotation)
+    }
+
+    /// The number of records dropped because the disk was too slow.
+    package var lostCount: Int { writer.lostCount }
+
+    /// Starts a record, or returns nil if the filter matches none of the keys. `isEarly`: the keys are only known when the call completes.
+    /// `read` extracts the keys from the request.
+    func note(
+        _ method: AccessedMethod, _ caller: Caller, _ reply: Reply, byteCount: Int = 0, isEarly: Bool = false,
+        _ read: (inout AccessedKeys) -> Void = { _ in }
+    ) -> AccessNote? {
+        guard let note = notes.open(isEarly: isEarly, read) else { return nil }
+        let call = reply.call ?? caller.call
+        // The peer's identity is resolved once per connection.
+        if let call, notes.isStranger(call) { notes.introduce(call, member?.server?.peer(of: call)) }
+        notes.begin(note, method, caller, call, started: loop.now, byteCount: byteCount)
+        return note
+    }
+
+    package func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, _ failure: GRPCStatus?) {
+        end(note, answerBytes: answerBytes, hasChanges: hasChanges, areChangesNoted: false, failure)
+    }
+
+    func end(_ note: AccessNote, answerBytes: Int, hasChanges: Bool, areChangesNoted: Bool, _ failure: GRPCStatus?) {
+        defer { notes.close(note) }
+        guard let member else { return }
+        if hasChanges, !areChangesNoted { addChangedKeys(to: note, member.state.kv) }
+        guard notes.hasKeys(note) else { return }
+        if !isFlushScheduled { scheduleFlush() }
+        if turn != loop.now || wall == 0 {
+            turn = loop.now
+            monotonic = Linux.Clock.monotonic()
+            wall = Linux.Clock.wall()
+        }
+        // An invalid token yields no user name. The outcome field shows the rejection.
+        let user = notes.claim(note).flatMap { member.state.auth.isEnabled ? try? member.state.identify($0).user : nil } ?? []
+        let words = failure.map { Bytes(($0.message.isEmpty ? $0.code.name : $0.message).utf8) } ?? []
+        if let failure, isRefusal(failure, of: notes.claim(note), member) {
+            guard refusalBudget.admitRefusal(textBytes: notes.keyBytes(note) + user.count + words.count) else {
+                omittedRefusals += 1
+                return
+            }
+        } else {
+            refusalBudget.noteRecord(keyBytes: notes.keyBytes(note))
+        }
+        let revision = failure == nil ? member.state.kv.currentRevision : 0
+        func write() -> Bool {
+            notes.write(
+                note, answerBytes: answerBytes, revision: revision, isChange: hasChanges && failure == nil, monotonic: monotonic,
+                wall: wall, user: user, failure: words)
+        }
+        if write() { return }
+        handOver()
+        guard write() else { unreachable("a call longer than a page") }
+    }
+
+    /// Whether a failed call certainly had no effect. After a timeout a user's write may have been applied, so it is always recorded.
+    private func isRefusal(_ failure: GRPCStatus, of caller: Caller?, _ member: ReplicaServer) -> Bool {
+        guard [.unavailable, .deadlineExceeded, .cancelled, .unknown].contains(failure.code) else { return true }
+        if failure == EtcdError.tooManyRequests { return true }
+        do throws(GRPCStatus) { try member.state.auth.checkUser(try member.state.identify(caller ?? .plain)) } catch { return true }
+        return false
+    }
+
+    /// Adds the keys deleted with a lease, which are only known after the deletion.
+    func addChangedKeys(to note: AccessNote, _ kv: KeyValueStore) {
+        if notes.hasKeys(note) { return }
+        for change in kv.changes {
+            kv.withChange(change) { key, _ in notes.add(note, change.isDelete ? .delete : .put, key) }
+            kv.breather.step()
+        }
+    }
+
+    private func scheduleFlush() {
+        isFlushScheduled = true
+        // Captures strongly: a weak reference permanently slows down retaining an object, and this one is retained for every call.
+        loop.schedule(after: Self.delay) { [self] in flush() }
+    }
+
+    /// While the writer is busy, records accumulate in one page, because a nearly empty page takes as much memory as a full one.
+    private func flush() {
+        isFlushScheduled = false
+        guard !notes.page.isEmpty else { return }
+        if writer.isIdle { handOver() } else { scheduleFlush() }
+    }
+
+    /// The number of omitted refusals travels with other records, so that refusals alone add no lines.
+    private func handOver() {
+        guard !notes.page.isEmpty || omittedRefusals > reportedRefusals else { return }
+        var page = notes.takePage()
+        page.note(omittedRefusals: omittedRefusals - reportedRefusals, at: wall)
+        reportedRefusals = omittedRefusals
+        writer.write(page)
+    }
+
+    /// Flushes and closes the log. No record may be added afterwards.
+    package func finish() {
+        handOver()
+        writer.finish()
+    }
+}

@@ -1,0 +1,219 @@
+// Builds the gRPC services of a member, and routes calls to them. The checks that apply to every call are here: learners, client
+// limits and the requirement of a leader. The JSON gateway calls the same handlers through `methods`.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Telemetry
+import Transport
+
+package final class ClientAPI {
+    package let member: ReplicaServer
+    package let server: GRPCServer
+    package let methods: MethodTable
+    package let clientVersions = ClientVersions()
+    package let longReads: LongReads
+    package let limiter: ClientLimiter
+    package let tracing: CallTracing
+
+    // The services are owned here; their handlers in `methods` refer to them as `unowned`.
+    package let kv: KVService
+    package let leases: LeaseService
+    package let cluster: ClusterService
+    package let maintenance: MaintenanceService
+    package let servingStatus: ServingStatusService
+    private let watches: WatchService
+    private let auth: AuthService
+    private let elections: ElectionService
+    private let locks: LockService
+    private let changes: ChangesService
+    private let quotas: QuotaService
+
+    /// Used instead of weak references, which would slow down retaining these two objects on every call.
+    package let tether = Tether<ClientAPI>()
+    private let memberTether = Tether<ReplicaServer>()
+    private var leaderStreams: [WeakStream] = []
+    private var leaderlessChecks = 0
+
+    /// `accessLog`: nil disables the access log. `tracer`: nil disables tracing.
+    package init(
+        member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher, accessLog: AccessLog? = nil, tracer: Tracer? = nil,
+        limits: ClientLimitRules = ClientLimitRules()
+    ) {
+        self.member = member
+        self.server = server
+        let waiters = AppliedIndexWaiters(member: member)
+        let forwarder = LeaderForwarder(member: member)
+        let scans = Worker(name: "scans")
+        methods = MethodTable(member: member, waiters: waiters)
+        longReads = LongReads(member, server)
+        limiter = ClientLimiter(limits, member: member, server: server, longReads: longReads)
+        tracing = CallTracing(tracer: tracer, member: member, server: server)
+
+        quotas = QuotaService(member: member)
+        kv = KVService(member: member, waiters: waiters, longReads: longReads, limiter: limiter, server: server, quotas: quotas)
+        leases = LeaseService(member: member, forwarder: forwarder, longReads: longReads, limiter: limiter, waiters: waiters, scans: scans)
+        cluster = ClusterService(member: member, waiters: waiters, forwarder: forwarder)
+        maintenance = MaintenanceService(member: member, scans: scans)
+        servingStatus = ServingStatusService(member: member)
+        watches = WatchService(member: member, longReads: longReads)
+        auth = AuthService(member: member, server: server, hasher: hasher)
+        changes = ChangesService(member: member, scans: scans)
+        let client = LocalClient(member: member, watches: watches, methods: methods, leases: leases)
+        elections = ElectionService(member: member, server: server, client: client)
+        locks = LockService(member: member, server: server, client: client)
+
+        tether.tie(to: self)
+        memberTether.tie(to: member)
+        connectMember()
+        registerServices()
+        if let accessLog { AccessLogInterceptor(member: member, methods: methods).install(accessLog) }
+        // The access log, traces and limits must see every call.
+        if accessLog == nil, tracer == nil, limits.isEmpty {
+            server.makeLoopService = { [unowned self] in LoopReads(self.member, memberTether, times: kv.rangeTimes, $0) }
+        }
+        route()
+    }
+
+    deinit {
+        tether.cut()
+        memberTether.cut()
+        member.watches = nil
+        member.sendLarge = { _, _, _ in }
+    }
+
+    package var state: StateMachine { member.state }
+
+    private func connectMember() {
+        member.server = server
+        server.observeShareTaken = { [unowned member] peer, method, took in member.turns.note("\(method) from \(peer.address)", took) }
+        member.watches = watches
+        member.sendLarge = { [unowned longReads] reply, beginning, rest in longReads.send(reply, beginning, rest) }
+        member.onPermissionsChanged = { [unowned self] in
+            member.windows.permissions += 1
+            watches.checkPermissions()
+        }
+    }
+
+    private func registerServices() {
+        kv.register(in: methods)
+        leases.register(in: methods)
+        cluster.register(in: methods)
+        maintenance.register(in: methods)
+        auth.register(in: methods)
+        elections.register(in: methods)
+        locks.register(in: methods)
+        watches.register(in: methods)
+        servingStatus.register(in: methods)
+        changes.register(in: methods)
+        quotas.register(in: methods)
+    }
+
+    private func route() {
+        for (method, serve) in methods.unary.sorted(by: { $0.key < $1.key }) {
+            let isForLearners = ClientAPI.learnerMethods.contains(method)
+            server.router.unary(method) { [unowned self] context, message in
+                let hasMetadata = !context.hasNoMetadata
+                clientVersions.unary(context, hasMetadata: hasMetadata)
+                let caller = !hasMetadata && !context.hasPeerName ? .plain : Caller(context)
+                let reply = tracing.tracer == nil ? .call(context.call) : tracing.traced(method, context, message)
+                if isRestricted, let refusal = refusal(caller, method, message, isForLearners: isForLearners) {
+                    return member.respond(reply, .failure(refusal))
+                }
+                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) {
+                    return member.respond(reply, .failure(refusal))
+                }
+                if caller.requiresLeader, !member.hasLeader { return member.respond(reply, .failure(EtcdError.noLeader)) }
+                serve(caller, message, reply)
+            }
+        }
+        for (method, open) in methods.streams.sorted(by: { $0.key < $1.key }) {
+            let isForLearners = ClientAPI.learnerMethods.contains(method)
+            server.router.stream(method) { [unowned self] context in
+                clientVersions.stream(context)
+                let caller = Caller(context)
+                let outlet = GRPCOutlet(server, context.call)
+                if isRestricted, !isForLearners { return RefusedStream(outlet, EtcdError.notSupportedForLearner) }
+                if limiter.isEnabled, let refusal = limiter.overLimit(caller, context.call) { return RefusedStream(outlet, refusal) }
+                if caller.requiresLeader, !member.hasLeader { return RefusedStream(outlet, EtcdError.noLeader) }
+                let stream = GRPCStream(caller, outlet, open)
+                if caller.requiresLeader { leaderStreams.append(WeakStream(stream: stream, outlet: outlet)) }
+                return tracing.tracer == nil ? stream : tracing.traced(stream, method, context, outlet)
+            }
+        }
+        watchLeader()
+    }
+
+    // MARK: Learners
+
+    private static let learnerMethods: Set<String> = [
+        "/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot",
+    ]
+
+    private var isRestricted: Bool { member.isLearner }
+
+    /// A learner may lag unnoticed, so it only serves requests for local data.
+    private func refusal(_ caller: Caller, _ method: String, _ message: RawSpan, isForLearners: Bool) -> GRPCStatus? {
+        guard isForLearners else { return EtcdError.notSupportedForLearner }
+        guard method == "/etcdserverpb.KV/Range" else { return nil }
+        guard let request = try? RangeRequestView(decoding: message), request.serializable else {
+            return EtcdError.notSupportedForLearner
+        }
+        return nil
+    }
+
+    // MARK: Streams that require a leader
+
+    /// Ends these streams when there has been no leader for three election timeouts.
+    private func watchLeader() {
+        member.loop.schedule(after: member.settings.electionTimeout) { [tether] in tether.owner?.checkLeader() }
+    }
+
+    private func checkLeader() {
+        guard !member.isStopped else { return }
+        leaderlessChecks = member.hasLeader ? 0 : leaderlessChecks + 1
+        leaderStreams.removeAll { $0.stream == nil }
+        if leaderlessChecks >= 3 {
+            let ended = leaderStreams
+            leaderStreams = []
+            for entry in ended {
+                guard let stream = entry.stream else { continue }
+                stream.cancelled()
+                entry.outlet.finish(EtcdError.noLeader)
+            }
+        }
+        watchLeader()
+    }
+}
+
+private struct WeakStream {
+    weak var stream: GRPCStream?
+    let outlet: GRPCOutlet
+}
+
+/// A rejected stream. It ends at its first event, because the call is still being dispatched when this object is created.
+private final class RefusedStream: StreamHandler {
+    private let outlet: GRPCOutlet
+    private let status: GRPCStatus
+    private var isOver = false
+
+    init(_ outlet: GRPCOutlet, _ status: GRPCStatus) {
+        self.outlet = outlet
+        self.status = status
+    }
+
+    private func end() {
+        guard !isOver else { return }
+        isOver = true
+        outlet.finish(status)
+    }
+
+    func message(_ message: RawSpan) { end() }
+    func halfClosed() { end() }
+    func cancelled() { isOver = true }
+    func writable() {}
+}

@@ -1,0 +1,112 @@
+// Defers calls until this member has applied what other members have already acknowledged. This is needed for a linearizable read, for a
+// permission that was just granted elsewhere, and for a token that another member has just issued.
+
+import GRPC
+import Linux
+import Primitives
+import Replica
+import StateMachine
+import Transport
+
+final class AppliedIndexWaiters {
+    private let member: ReplicaServer
+    /// The total size of the requests that wait here. Deferred ranges, compares and lease lists are charged to it too.
+    var waitingBytes = 0
+
+    init(member: ReplicaServer) {
+        self.member = member
+    }
+
+    private var state: StateMachine { member.state }
+
+    /// The limit for the total size of waiting requests. Further requests are rejected, and clients retry them.
+    static let waitingBytesMax = 64 << 20
+
+    /// Calls `serve` with the message once this member has applied everything that was acknowledged anywhere before now.
+    func later(_ message: RawSpan, _ reply: Reply, _ serve: @escaping (RawSpan) -> Void) {
+        let bytes = message.byteCount
+        guard waitingBytes + bytes <= Self.waitingBytesMax else {
+            return member.respond(reply, .failure(EtcdError.tooManyRequests))
+        }
+        waitingBytes += bytes
+        let copy = Bytes(message)
+        member.linearizable { [unowned self] failure in
+            waitingBytes -= bytes
+            if let failure { return member.respond(reply, .failure(failure)) }
+            serve(copy.rawSpan)
+        }
+    }
+
+    /// Whether a lagging member may refuse a call only because it has not applied a change yet.
+    private static func mayBeStale(_ error: GRPCStatus) -> Bool {
+        // These describe this member's role and connections, and must also be reported when there is no quorum.
+        if error == EtcdError.notLeader || error == EtcdError.notEnoughStartedMembers { return false }
+        // Failed preconditions include prefix quotas, a peer URL in use and a member that is not a learner.
+        return error.code == .failedPrecondition || error == EtcdError.permissionDenied || error == EtcdError.futureRevision
+            || error == EtcdError.memberNotFound
+    }
+
+    /// Fails the call. If the reason may be out of date, this member first catches up and calls `again`.
+    func refuse(_ error: GRPCStatus, _ message: RawSpan, _ reply: Reply, _ isSettled: Bool, again: @escaping (RawSpan) -> Void) {
+        guard !isSettled, !member.readsAtOnce, Self.mayBeStale(error) else { return member.respond(reply, .failure(error)) }
+        later(message, reply, again)
+    }
+
+    /// A simple token ends with the index of the entry that created it. This member knows the token only after applying that entry.
+    func isAhead(_ caller: Caller) -> Bool {
+        guard let token = caller.token, state.auth.isEnabled, let index = SimpleTokens.index(of: token.rawSpan) else {
+            return false
+        }
+        return index > state.appliedIndex
+    }
+}
+
+/// A stream whose caller has a token that this member does not know yet. Its messages are kept until the token can be checked.
+final class LateStream: ServiceStream {
+    private static let keptBytesMax = 1 << 20
+
+    private let outlet: any StreamOutlet
+    private var stream: (any ServiceStream)?
+    private var kept: [Bytes] = []
+    private var keptBytes = 0
+    private var hasEnded = false
+    private var isOver = false
+
+    init(_ member: ReplicaServer, _ caller: Caller, _ outlet: any StreamOutlet, _ open: @escaping MethodTable.Open) {
+        self.outlet = outlet
+        member.linearizable { [weak self] _ in
+            guard let self, !isOver else { return }
+            // If the read failed, the token is checked against the local state.
+            let stream = open(caller, outlet)
+            self.stream = stream
+            for message in kept where !isOver { stream.message(message.rawSpan) }
+            kept = []
+            if hasEnded, !isOver { stream.halfClosed() }
+        }
+    }
+
+    func message(_ message: RawSpan) {
+        if let stream { return stream.message(message) }
+        guard !isOver else { return }
+        keptBytes += message.byteCount
+        guard keptBytes <= LateStream.keptBytesMax else {
+            isOver = true
+            kept = []
+            return outlet.finish(EtcdError.tooManyRequests)
+        }
+        kept.append(Bytes(message))
+    }
+
+    func halfClosed() {
+        hasEnded = true
+        stream?.halfClosed()
+    }
+
+    func cancelled() {
+        isOver = true
+        kept = []
+        stream?.cancelled()
+    }
+
+    func writable() { stream?.writable() }
+}

@@ -1,0 +1,66 @@
+// Reads a caller's credentials from a gRPC call, and resolves them to a user.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+extension StateMachine {
+    /// The identity of the caller. Throws when the credentials are unknown.
+    package func identify(_ caller: Caller) throws(GRPCStatus) -> Identity {
+        guard auth.isEnabled, !caller.isInternal else { return .anonymous }
+        if let user = caller.user { return Identity(user: user, authRevision: auth.revision) }
+        if let token = caller.token {
+            guard let identity = auth.identify(token: token, clock: clock) else { throw EtcdError.invalidAuthToken }
+            return identity
+        }
+        if let name = caller.commonName, !caller.isGateway {
+            return Identity(user: Bytes(name.utf8), authRevision: auth.revision)
+        }
+        return .anonymous
+    }
+
+    /// Throws unless the caller is an administrator.
+    func requireAdmin(_ caller: Caller) throws(GRPCStatus) -> Identity {
+        let identity = try identify(caller)
+        try auth.checkAdmin(identity)
+        return identity
+    }
+
+    /// Records the current identity, for a call that may take longer than the caller's token is valid.
+    func settled(_ caller: Caller) throws(GRPCStatus) -> Caller {
+        let identity = try identify(caller)
+        guard auth.isEnabled, !caller.isInternal else { return caller }
+        // A signed token may be outdated, which the name alone would no longer show.
+        try auth.checkUser(identity)
+        var caller = caller
+        caller.user = identity.user
+        return caller
+    }
+}
+
+extension Caller {
+    init(_ context: CallContext) {
+        self.init()
+        // A host certificate never identifies a user (except the agent's), so compromising an issuing host does not grant a user's rights.
+        commonName = context.peer.isHost && context.peer.commonName != Self.ofAgents ? nil : context.peer.commonName
+        if context.hasNoMetadata { return }
+        token = (context.metadata("token") ?? context.metadata("authorization")).map(Caller.withoutBearer)
+        requiresLeader = context.metadata("hasleader") == Bytes("true".utf8)
+        isGateway = context.metadata("grpcgateway-accept") != nil
+    }
+
+    /// The metadata that this file and `ClientVersions` read.
+    package static let metadataRead = ["token", "authorization", "hasleader", "grpcgateway-accept", "client-api-version"]
+
+    /// The name with which a host's agent checks its member. A user with this name may be created for it.
+    private static let ofAgents = "covey-health"
+
+    package static func withoutBearer(_ value: Bytes) -> Bytes {
+        value.starts(with: Array("Bearer ".utf8)) ? Bytes(value.dropFirst(7)) : value
+    }
+}

@@ -1,0 +1,47 @@
+// Counts calls by the version of the client library, which Go's library sends with each call. Every call passes here, so the
+// version is read from the metadata only when a different client calls than last time.
+
+import Primitives
+import Replica
+import Transport
+
+package final class ClientVersions {
+
+    /// The first entry counts calls that do not name a version.
+    package private(set) var counts = [ClientVersionCount(version: Bytes("unknown".utf8))]
+    private var last = 0
+
+    /// Limits the memory that clients can fill with made-up versions. All further ones share one count.
+    static let versionsMax = 64
+    static let versionBytesMax = 32
+
+    func unary(_ context: CallContext, hasMetadata: Bool) { counts[hasMetadata ? find(context) : 0].unary &+= 1 }
+    func stream(_ context: CallContext) { counts[find(context)].streams &+= 1 }
+
+    /// Calls through the gateway never name a version.
+    package func gateway(isStream: Bool) { if isStream { counts[0].streams &+= 1 } else { counts[0].unary &+= 1 } }
+
+    /// These counts together with those of additional I/O threads.
+    package func counts(with others: [ClientVersionCount]) -> [ClientVersionCount] {
+        let places = others.map { place($0.version) }
+        var sum = counts
+        for (place, other) in zip(places, others) { sum[place].unary += other.unary }
+        return sum
+    }
+
+    private func find(_ context: CallContext) -> Int {
+        if last > 0, context.hasMetadata("client-api-version", counts[last].version) { return last }
+        guard let version = context.metadata("client-api-version"), !version.isEmpty else { return 0 }
+        last = place(version)
+        return last
+    }
+
+    private func place(_ version: Bytes) -> Int {
+        if let known = counts.firstIndex(where: { $0.version == version }) { return known }
+        let isOdd = version.count > ClientVersions.versionBytesMax || counts.count >= ClientVersions.versionsMax
+        let name = isOdd ? Bytes("other".utf8) : version
+        if let known = counts.firstIndex(where: { $0.version == name }) { return known }
+        counts.append(ClientVersionCount(version: name))
+        return counts.count - 1
+    }
+}

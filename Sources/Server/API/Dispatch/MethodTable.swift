@@ -1,0 +1,107 @@
+// The RPC handlers by method path, shared by gRPC and the JSON gateway. A unary handler is a function of (caller, message, reply);
+// a stream handler creates a `ServiceStream` for each call.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+package final class MethodTable {
+    package typealias Unary = (Caller, RawSpan, Reply) -> Void
+    package typealias Open = (Caller, any StreamOutlet) -> any ServiceStream
+
+    private let member: ReplicaServer
+    private let waiters: AppliedIndexWaiters
+    package private(set) var unary: [String: Unary] = [:]
+    package private(set) var streams: [String: Open] = [:]
+
+    init(member: ReplicaServer, waiters: AppliedIndexWaiters) {
+        self.member = member
+        self.waiters = waiters
+    }
+
+    private var state: StateMachine { member.state }
+
+    /// Who may call a method. Checked first, before the request is decoded.
+    enum Admission { case anyone, user, administrator }
+
+    /// Which state a method sees; docs/spec/freshness.md lists it for every method.
+    enum Freshness {
+        /// What this member has applied. For methods that go through the log, and those that describe this member.
+        case local
+        /// At least everything that was acknowledged anywhere before the call arrived.
+        case linearizable
+    }
+
+    func add(_ method: String, _ serve: @escaping Unary) {
+        unary[method] = { [unowned self] caller, message, reply in
+            if caller.token != nil, waiters.isAhead(caller) { return waiters.later(message, reply) { serve(caller, $0, reply) } }
+            serve(caller, message, reply)
+        }
+    }
+
+    func add(stream method: String, _ open: @escaping Open) {
+        streams[method] = { [unowned self] caller, outlet in
+            waiters.isAhead(caller) ? LateStream(member, caller, outlet, open) : open(caller, outlet)
+        }
+    }
+
+    /// Replaces a registered handler with a wrapper around it.
+    func replace(_ method: String, _ serve: @escaping Unary) { unary[method] = serve }
+
+    func replace(stream method: String, _ open: @escaping Open) { streams[method] = open }
+
+    /// Registers a unary method that authorizes its caller itself, depending on the request.
+    func add<Message: WireMessage>(
+        _ method: String, _ type: Message.Type, _ serve: @escaping (Caller, Message, Reply) throws(GRPCStatus) -> Void
+    ) {
+        add(
+            method,
+            Admitted<Message>(admission: .anyone, freshness: .local) { caller, _, request, reply throws(GRPCStatus) in
+                try serve(caller, request, reply)
+            })
+    }
+
+    /// Registers a unary method with the callers who may use it. `serve` must have no effect when it throws, because it may be
+    /// called again; see `refuse`.
+    func add<Message: WireMessage>(
+        _ method: String, for admission: Admission, _ type: Message.Type, freshness: Freshness = .local,
+        _ serve: @escaping (Identity, Message, Reply) throws(GRPCStatus) -> Void
+    ) {
+        add(
+            method,
+            Admitted<Message>(admission: admission, freshness: freshness) { _, identity, request, reply throws(GRPCStatus) in
+                try serve(identity, request, reply)
+            })
+    }
+
+    private func add<Message>(_ path: String, _ method: Admitted<Message>) {
+        add(path) { [unowned self] caller, bytes, reply in call(method, caller, bytes, reply, isSettled: false) }
+    }
+
+    private struct Admitted<Message: WireMessage> {
+        var admission: Admission
+        var freshness: Freshness
+        var serve: (Caller, Identity, Message, Reply) throws(GRPCStatus) -> Void
+    }
+
+    /// `isSettled`: this member has applied everything that was acknowledged before the call arrived.
+    private func call<Message>(_ method: Admitted<Message>, _ caller: Caller, _ bytes: RawSpan, _ reply: Reply, isSettled: Bool) {
+        let again = { [unowned self] (bytes: RawSpan) in call(method, caller, bytes, reply, isSettled: true) }
+        do throws(GRPCStatus) {
+            let identity = method.admission == .anyone ? .anonymous : try state.identify(caller)
+            switch method.admission {
+            case .anyone: break
+            case .user: try state.auth.checkUser(identity)
+            case .administrator: try state.auth.checkAdmin(identity)
+            }
+            let request = try decodeRequest(Message.self, bytes)
+            if method.freshness == .linearizable, !isSettled, !member.readsAtOnce { return waiters.later(bytes, reply, again) }
+            try method.serve(caller, identity, request, reply)
+        } catch { waiters.refuse(error, bytes, reply, isSettled, again: again) }
+    }
+}

@@ -1,0 +1,75 @@
+// The two ends of a streaming call, and their gRPC adapters.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+/// The transport's end of a stream, whichever transport it is.
+package protocol StreamOutlet: AnyObject {
+    /// Sends a message. Returns how many bytes now wait for the peer; nil when the stream is gone.
+    func send(_ encode: (inout Bytes) -> Void) -> Int?
+    func finish(_ status: GRPCStatus)
+    func notifyWritable()
+    /// The connection's number, used to schedule long work fairly. Negative for internal calls.
+    var connection: Int32 { get }
+    /// How many bytes wait for the peer.
+    var queuedBytes: Int { get }
+    /// The largest chunk that this transport can process without blocking the loop. Larger messages should be sent in chunks.
+    var pieceBytes: Int { get }
+    /// Sends the beginning of a message. `rest` more bytes follow through `sendRest`.
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void)
+    func sendRest(_ part: RawSpan)
+}
+
+extension StreamOutlet {
+    package var pieceBytes: Int { ReplicaServer.largePieceWeight }
+}
+
+/// The service's end of a stream.
+package protocol ServiceStream: AnyObject {
+    func message(_ message: RawSpan)
+    func halfClosed()
+    func cancelled()
+    func writable()
+}
+
+/// gRPC's end of a stream.
+final class GRPCOutlet: StreamOutlet {
+    private unowned let server: GRPCServer
+    let call: Call
+    /// Observes the status with which the server ends the stream.
+    var ended: ((GRPCStatus) -> Void)?
+
+    init(_ server: GRPCServer, _ call: Call) {
+        self.server = server
+        self.call = call
+    }
+
+    func send(_ encode: (inout Bytes) -> Void) -> Int? { server.send(call, encode) }
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) { server.begin(call, rest: rest, encode) }
+    func sendRest(_ part: RawSpan) { server.sendRest(call, part) }
+    func finish(_ status: GRPCStatus) {
+        ended?(status)
+        server.finish(call, status)
+    }
+
+    func notifyWritable() { server.notifyWritable(call) }
+    var connection: Int32 { call.connection }
+    var queuedBytes: Int { server.queuedBytes(call) }
+}
+
+final class GRPCStream: StreamHandler, ServiceStream {
+    private let stream: any ServiceStream
+
+    init(_ caller: Caller, _ outlet: GRPCOutlet, _ open: MethodTable.Open) { stream = open(caller, outlet) }
+
+    func message(_ message: RawSpan) { stream.message(message) }
+    func halfClosed() { stream.halfClosed() }
+    func cancelled() { stream.cancelled() }
+    func writable() { stream.writable() }
+}

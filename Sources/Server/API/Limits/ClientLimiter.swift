@@ -1,0 +1,46 @@
+// Enforces --client-limits: identifies the client of a call, and charges it to that client's budget.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+package final class ClientLimiter {
+    private let member: ReplicaServer
+    private let server: GRPCServer
+    private let longReads: LongReads
+    private var limits: ClientLimits?
+    /// Whether any limit is configured.
+    let isEnabled: Bool
+
+    init(_ rules: ClientLimitRules, member: ReplicaServer, server: GRPCServer, longReads: LongReads) {
+        self.member = member
+        self.server = server
+        self.longReads = longReads
+        isEnabled = !rules.isEmpty
+        limits = isEnabled ? ClientLimits(rules) : nil
+    }
+
+    /// Applies the client's rate limits. The cluster's own hosts are exempt, because they manage the cluster.
+    package func overLimit(_ caller: Caller, _ call: Call) -> GRPCStatus? {
+        guard limits != nil, let peer = server.peer(of: call), !peer.isHost else { return nil }
+        let user = member.state.auth.isEnabled && caller.token != nil ? (try? member.state.identify(caller))?.user : nil
+        let client = user.map { String(decoding: $0, as: UTF8.self) } ?? peer.commonName ?? peer.host
+        return limits?.take(client, bytes: server.takeTransferred(of: call), now: member.loop.now)
+    }
+
+    /// `admitLargeRead` for a call through the JSON gateway. Internal reads are not limited.
+    func admitLargeRead(_ caller: Caller) throws(GRPCStatus) {
+        if let call = caller.call { try admitLargeRead(from: call.connection) }
+    }
+
+    /// Called when a response has turned out to be a large one, before anything of it is sent.
+    func admitLargeRead(from connection: Int32) throws(GRPCStatus) {
+        guard let limits, let peer = server.peer(ofConnection: connection), !peer.isHost else { return }
+        try limits.admitLargeRead(peer.commonName ?? peer.host, underWay: longReads.count(of: peer))
+    }
+}

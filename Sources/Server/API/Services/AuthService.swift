@@ -1,0 +1,141 @@
+// Users, roles, and logging in. bcrypt takes tens of milliseconds by design, so passwords are hashed and compared on a thread of
+// their own (`PasswordQueue`).
+
+import Crypto
+import GRPC
+import Linux
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+final class AuthService {
+    private let member: ReplicaServer
+    private let hasher: any PasswordHasher
+    private let passwords: PasswordQueue
+
+    init(member: ReplicaServer, server: GRPCServer, hasher: any PasswordHasher) {
+        self.member = member
+        self.hasher = hasher
+        passwords = PasswordQueue(member, server)
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        let service = "/etcdserverpb.Auth/"
+        addReplicated(service + "AuthEnable", AuthEnableRequest.self, in: methods)
+        addReplicated(service + "AuthDisable", AuthDisableRequest.self, in: methods)
+        addReplicated(service + "UserDelete", AuthUserDeleteRequest.self, in: methods)
+        addReplicated(service + "UserGrantRole", AuthUserGrantRoleRequest.self, in: methods)
+        addReplicated(service + "UserRevokeRole", AuthUserRevokeRoleRequest.self, in: methods)
+        addReplicated(service + "UserList", AuthUserListRequest.self, in: methods)
+        addReplicated(service + "RoleAdd", AuthRoleAddRequest.self, in: methods)
+        addReplicated(service + "RoleDelete", AuthRoleDeleteRequest.self, in: methods)
+        addReplicated(service + "RoleRevokePermission", AuthRoleRevokePermissionRequest.self, in: methods)
+        addReplicated(service + "RoleList", AuthRoleListRequest.self, in: methods)
+        // Any user may read their own record. The permission is checked when the entry is applied.
+        methods.add(service + "UserGet", for: .user, AuthUserGetRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            member.propose(request, identity: identity, reply)
+        }
+        methods.add(service + "RoleGet", for: .user, AuthRoleGetRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            member.propose(request, identity: identity, reply)
+        }
+        methods.add(service + "AuthStatus", for: .anyone, AuthStatusRequest.self, freshness: .linearizable) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            member.respond(
+                reply,
+                with: AuthStatusResponse(header: state.responseHeader, enabled: state.auth.isEnabled, authRevision: state.auth.revision))
+        }
+        methods.add(service + "RoleGrantPermission", for: .administrator, AuthRoleGrantPermissionRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            try RequestChecks.roleGrantPermission(request)
+            member.propose(request, identity: identity, reply)
+        }
+        addPasswordChanges(service, in: methods)
+        methods.add(service + "Authenticate", AuthenticateRequest.self) {
+            [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            // Another member may just have added the user, or enabled authentication.
+            member.linearizable { [unowned self] failure in
+                if let failure { return member.respond(reply, .failure(failure)) }
+                guard state.auth.isEnabled else { return member.respond(reply, .failure(EtcdError.authNotEnabled)) }
+                authenticate(request, caller, reply, attempt: 0)
+            }
+        }
+    }
+
+    /// Registers an administrator's request that only has to be replicated.
+    private func addReplicated<Request: LoggedMessage>(_ method: String, _ type: Request.Type, in methods: MethodTable) {
+        methods.add(method, for: .administrator, type) { [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            member.propose(request, identity: identity, reply)
+        }
+    }
+
+    private func addPasswordChanges(_ service: String, in methods: MethodTable) {
+        methods.add(service + "UserAdd", AuthUserAddRequest.self) {
+            [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            let identity = try state.requireAdmin(caller)
+            var request = request
+            if request.options?.noPassword == true || request.name.isEmpty {
+                request.password = ""
+                return member.propose(request, identity: identity, reply)
+            }
+            try RequestChecks.password(request.password)
+            guard membersTakeHashes else { return member.propose(request, identity: identity, reply) }
+            withHash(of: request.password, caller, reply) { [unowned self] hashed in
+                request.hashedPassword = hashed
+                request.password = ""
+                member.propose(request, identity: identity, reply)
+            }
+        }
+        methods.add(service + "UserChangePassword", AuthUserChangePasswordRequest.self) {
+            [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            let identity = try state.requireAdmin(caller)
+            var request = request
+            if request.password.isEmpty && !request.hashedPassword.isEmpty {
+                return member.propose(request, identity: identity, reply)
+            }
+            try RequestChecks.password(request.password)
+            guard membersTakeHashes else { return member.propose(request, identity: identity, reply) }
+            withHash(of: request.password, caller, reply) { [unowned self] hashed in
+                request.hashedPassword = hashed
+                request.password = ""
+                member.propose(request, identity: identity, reply)
+            }
+        }
+    }
+
+    private func withHash(of password: AnyText, _ caller: Caller, _ reply: Reply, _ done: @escaping (AnyText) -> Void) {
+        let hasher = hasher
+        passwords.run(caller, reply, { hasher.hash(password.bytes) }) { [unowned self] (hash: Bytes?) in
+            guard let hash else { return member.respond(reply, .failure(EtcdError.passwordTooLong)) }
+            done(AnyText(Base64.encode(hash)))
+        }
+    }
+
+    /// Whether the log may contain hashed passwords. A 3.4 member hashes the password itself when it applies the entry and skips a
+    /// hash, so nobody could log in there.
+    private var membersTakeHashes: Bool { state.membership.version?.knowsMembershipRequests ?? true }
+
+    private func authenticate(_ request: AuthenticateRequest, _ caller: Caller, _ reply: Reply, attempt: Int) {
+        let check: AuthStore.PasswordCheck
+        do throws(GRPCStatus) { check = try state.auth.passwordCheck(for: request.name) } catch {
+            return member.respond(reply, .failure(error))
+        }
+        let password = request.password.bytes
+        let hasher = hasher
+        passwords.run(caller, reply, { hasher.matches(password, hash: check.hash) }) { [unowned self] (matches: Bool) in
+            guard matches else { return member.respond(reply, .failure(EtcdError.authFailed)) }
+            guard state.auth.revision == check.authRevision || attempt > 10 else {
+                // Users were changed while the password was compared, so the result may no longer be valid.
+                return authenticate(request, caller, reply, attempt: attempt + 1)
+            }
+            var random = SystemRandomNumberGenerator()
+            let prefix = SimpleTokens.makePrefix(using: &random)
+            member.propose(InternalAuthenticateRequest(name: request.name, simpleToken: prefix), reply)
+        }
+    }
+}

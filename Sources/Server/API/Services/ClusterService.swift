@@ -1,0 +1,194 @@
+// The list of members, and changes to it. Each change is checked here, proposed, and checked again by every member when it is
+// applied.
+
+import GRPC
+import Primitives
+import Protobuf
+import Raft
+import RaftTransport
+import Replica
+import StateMachine
+import Transport
+
+package final class ClusterService {
+    private let member: ReplicaServer
+    private let waiters: AppliedIndexWaiters
+    private let forwarder: LeaderForwarder
+
+    init(member: ReplicaServer, waiters: AppliedIndexWaiters, forwarder: LeaderForwarder) {
+        self.member = member
+        self.waiters = waiters
+        self.forwarder = forwarder
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.Cluster/MemberList") { [unowned self] caller, message, reply in
+            listMembers(caller, message, reply, isSettled: member.readsAtOnce)
+        }
+        methods.add("/etcdserverpb.Cluster/MemberAdd", for: .administrator, MemberAddRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            guard let urls = PeerURLs.validated(request.peerURLs) else { throw EtcdError.memberBadURLs }
+            let added = MemberRecord(
+                id: .added(peerURLs: urls, unixTime: state.clock.unixTime), peerURLs: urls, isLearner: request.isLearner)
+            try propose(.add(added), reply) { [unowned self] in
+                var response = MemberAddResponse()
+                response.header = state.responseHeaderWithoutRevision
+                response.member = Protobuf.Member(id: added.id.rawValue, peerURLs: urls, isLearner: added.isLearner)
+                response.members = memberList()
+                return response.encoded()
+            }
+        }
+        methods.add("/etcdserverpb.Cluster/MemberRemove", for: .administrator, MemberRemoveRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            let change = Membership.Change.remove(MemberID(request.id))
+            try check(change)
+            unseat(change.id) { [unowned self] in
+                do throws(GRPCStatus) {
+                    try propose(change, reply) { [unowned self] in
+                        var response = MemberRemoveResponse()
+                        response.header = state.responseHeaderWithoutRevision
+                        response.members = memberList().filter { $0.id != change.id.rawValue }
+                        return response.encoded()
+                    }
+                } catch { member.respond(reply, .failure(error)) }
+            }
+        }
+        methods.add("/etcdserverpb.Cluster/MemberUpdate", for: .administrator, MemberUpdateRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            // Upstream's members crash on an update with URLs that they cannot parse.
+            guard PeerURLs.validated(request.peerURLs) != nil else { throw EtcdError.memberBadURLs }
+            try propose(.update(MemberID(request.id), peerURLs: request.peerURLs), reply) { [unowned self] in
+                var response = MemberUpdateResponse()
+                response.header = state.responseHeaderWithoutRevision
+                response.members = memberList()
+                return response.encoded()
+            }
+        }
+        methods.add("/etcdserverpb.Cluster/MemberPromote", MemberPromoteRequest.self) {
+            [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            _ = try state.requireAdmin(caller)
+            try state.membership.check(.promote(MemberID(request.id)))
+            // Only a token that has just been verified may go into a header.
+            let token = state.auth.isEnabled ? caller.token.map { String(decoding: $0, as: UTF8.self) } : nil
+            promote(MemberID(request.id), token: token) { [unowned self] result in
+                member.respond(
+                    reply,
+                    result.map { _ in
+                        var response = MemberPromoteResponse()
+                        response.header = state.responseHeaderWithoutRevision
+                        response.members = memberList()
+                        return response.encoded()
+                    })
+            }
+        }
+    }
+
+    private func listMembers(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool) {
+        member.failing(reply) { () throws(GRPCStatus) in
+            try state.auth.checkUser(try state.identify(caller))
+            guard try decodeRequest(MemberListRequest.self, message).linearizable, !isSettled else {
+                return member.respond(reply, with: memberListResponse())
+            }
+            waiters.later(message, reply) { [unowned self] in listMembers(caller, $0, reply, isSettled: true) }
+        }
+    }
+
+    private func memberListResponse() -> MemberListResponse {
+        var response = MemberListResponse()
+        response.header = state.responseHeaderWithoutRevision
+        response.members = memberList()
+        return response
+    }
+
+    func memberList() -> [Protobuf.Member] {
+        state.membership.members.map { member in
+            Protobuf.Member(
+                id: member.id.rawValue, name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs,
+                isLearner: member.isLearner)
+        }
+    }
+
+    /// Only the leader knows a learner's progress, so other members forward the promotion to it. An etcd leader authorizes the caller
+    /// again, and needs `token` for that.
+    package func promote(_ id: MemberID, token: String? = nil, _ done: @escaping (Result<Bytes, GRPCStatus>) -> Void) {
+        guard member.isLeader else {
+            let locally = { [unowned self] in promote(id, done) }
+            return forwarder.forward("/members/promote/\(id.rawValue)", body: [], token: token, ifElected: locally) { answer in
+                switch answer {
+                case .success(let answer) where answer.status == 200: done(.success(answer.body))
+                case .success(let answer): done(.failure(Self.promotionFailure(answer)))
+                case .failure(let status): done(.failure(status))
+                }
+            }
+        }
+        do throws(GRPCStatus) {
+            let change = Membership.Change.promote(id)
+            try state.membership.check(change)
+            guard member.isInSync(id) == true else {
+                member.families?.server.learnerPromoteFailures("LearnerNotReady").increment()
+                throw EtcdError.learnerNotReady
+            }
+            let promoted = member.families?.server.learnerPromoteSuccesses
+            try propose(
+                change,
+                .body { result in
+                    if case .success = result { promoted?.increment() }
+                    done(result)
+                }
+            ) { [] }
+        } catch { done(.failure(error)) }
+    }
+
+    /// Converts the leader's HTTP response to the error that it stands for.
+    private static func promotionFailure(_ answer: PeerResponse) -> GRPCStatus {
+        let texts: [(String, GRPCStatus)] = [
+            ("ID not found", EtcdError.memberNotFound), ("in sync with leader", EtcdError.learnerNotReady),
+            ("can only promote a learner member", EtcdError.memberNotLearner),
+            ("re-configuration failed", EtcdError.notEnoughStartedMembers), ("unhealthy", EtcdError.unhealthy),
+        ]
+        return texts.first { answer.text.contains($0.0) }?.1 ?? GRPCStatus(.unknown, answer.text)
+    }
+
+    private func check(_ change: Membership.Change) throws(GRPCStatus) {
+        try state.membership.check(change)
+        if member.settings.strictReconfiguration {
+            try state.membership.checkReconfiguration(change) { member.reach($0) }
+        }
+    }
+
+    /// Transfers leadership away from a member that is about to be removed. Peers ignore a removed member, so otherwise proposals would be
+    /// lost and writes would stall for an election timeout.
+    private func unseat(_ id: MemberID, _ then: @escaping () -> Void) {
+        guard member.leader == id, let successor = member.successor(of: id) else { return then() }
+        member.transferLeadership(to: successor)
+        let deadline = member.loop.now + member.settings.electionTimeout
+        func look() {
+            let isHandedOver = member.leader != id && member.leadershipIsSettled
+            guard !isHandedOver, member.loop.now < deadline, !member.isStopped else { return then() }
+            member.loop.schedule(after: 5_000_000, look)
+        }
+        look()
+    }
+
+    private func propose(
+        _ change: Membership.Change, _ reply: Reply, _ done: @escaping () -> Bytes
+    ) throws(GRPCStatus) {
+        try check(change)
+        let entry = change.entry(isLearner: state.membership[change.id]?.isLearner ?? false)
+        var message = RaftPB.ConfChange()
+        let removesSelf = change == .remove(member.identity.member)
+        message.id = member.registerID(
+            .body { [unowned self] result in
+                // This member may learn of its removal from its peers before it applies the entry. The request has then succeeded.
+                let result = removesSelf && member.isExpelled ? .success([]) : result
+                member.respond(reply, result.map { _ in done() })
+            })
+        message.type = .init(rawValue: entry.kind)
+        message.nodeId = change.id.rawValue
+        message.context = entry.context
+        member.propose(message)
+    }
+
+}

@@ -1,0 +1,261 @@
+// Elections (docs/spec/requests.md#elections). Candidates are keys under the election's name, ordered by creation; the oldest one
+// leads.
+
+import GRPC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Transport
+
+final class ElectionService {
+    let member: ReplicaServer
+    let server: GRPCServer
+    let client: LocalClient
+
+    init(member: ReplicaServer, server: GRPCServer, client: LocalClient) {
+        self.member = member
+        self.server = server
+        self.client = client
+    }
+
+    func register(in methods: MethodTable) {
+        let service = "/v3electionpb.Election/"
+        methods.add(service + "Campaign", CampaignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            Campaign(self, try client.begin(caller, lease: request.lease), request, reply).start()
+        }
+        methods.add(service + "Proclaim", ProclaimRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
+            proclaim(leader, request.value, try client.begin(caller, lease: leader.lease)) { [unowned self] result in
+                member.respond(reply, result.map { ProclaimResponse(header: $0).encoded() })
+            }
+        }
+        methods.add(service + "Leader", LeaderRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            findLeader(request.name, caller) { [unowned self] result in
+                member.respond(
+                    reply,
+                    result.flatMap { found in
+                        guard let pair = found.pair else { return .failure(EtcdError.electionNoLeader) }
+                        return .success(LeaderResponse(header: found.header, kv: pair).encoded())
+                    })
+            }
+        }
+        methods.add(service + "Resign", ResignRequest.self) { [unowned self] (caller, request, reply) throws(GRPCStatus) in
+            guard let leader = request.leader else { throw EtcdError.leaderFieldMissing }
+            let caller = try client.begin(caller, lease: leader.lease)
+            var delete = DeleteRangeRequest()
+            delete.key = leader.key
+            let txn = TxnRequest(
+                compare: [isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+            client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { [unowned self] result in
+                member.respond(
+                    reply, result.map { ResignResponse(header: $0.header).encoded() }.mapError(LocalClient.asUnknown))
+            }
+        }
+        methods.add(stream: service + "Observe") { [unowned self] caller, outlet in ObserveStream(self, caller, outlet) }
+    }
+
+    func isStill(_ leader: LeaderKey) -> Compare {
+        var compare = Compare()
+        compare.key = leader.key
+        compare.target = .create
+        compare.result = .equal
+        compare.targetUnion = .createRevision(leader.rev)
+        return compare
+    }
+
+    func proclaim(
+        _ leader: LeaderKey, _ value: Bytes, _ caller: Caller, _ done: @escaping (Result<ResponseHeader, GRPCStatus>) -> Void
+    ) {
+        var put = PutRequest()
+        put.key = leader.key
+        put.value = value
+        put.lease = leader.lease
+        let txn = TxnRequest(compare: [isStill(leader)], success: [RequestOp(request: .requestPut(put))], failure: [])
+        client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { result in
+            done(
+                result.mapError(LocalClient.asUnknown).flatMap { response in
+                    response.succeeded
+                        ? .success(response.header ?? ResponseHeader()) : .failure(EtcdError.electionNotLeader)
+                })
+        }
+    }
+
+    func findLeader(
+        _ name: Bytes, _ caller: Caller,
+        _ done: @escaping (Result<(header: ResponseHeader, pair: KeyValue?), GRPCStatus>) -> Void
+    ) {
+        let prefix = name + Bytes("/".utf8)
+        var range = RangeRequest()
+        range.key = prefix
+        range.rangeEnd = rangeEnd(ofPrefix: prefix)
+        range.sortOrder = .ascend
+        range.sortTarget = .create
+        range.limit = 1
+        client.call("/etcdserverpb.KV/Range", range, caller, RangeResponse.self) { result in
+            done(result.map { ($0.header ?? ResponseHeader(), $0.kvs.first) }.mapError(LocalClient.asUnknown))
+        }
+    }
+}
+
+/// One candidate, from the creation of its key until it wins. If the call ends earlier, the key is deleted.
+final class Campaign: CallObserver {
+    private let election: ElectionService
+    private let caller: Caller
+    private let request: CampaignRequest
+    private let reply: Reply
+    private var position: QueuePosition?
+    private var leader = LeaderKey()
+    private var isOver = false
+
+    init(_ election: ElectionService, _ caller: Caller, _ request: CampaignRequest, _ reply: Reply) {
+        self.election = election
+        self.caller = caller
+        self.request = request
+        self.reply = reply
+    }
+
+    func start() {
+        if case .call(let call) = reply { election.server.observe(call, self) }
+        election.client.leaseOrNew(request.lease, caller) { [self] result in
+            switch result {
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .success(let lease): enter(lease)
+            }
+        }
+    }
+
+    private func enter(_ lease: Int64) {
+        let key = LocalClient.ownedKey(prefix: request.name, lease: lease)
+        election.client.putOwned(key, request.value, lease: lease, caller) { [self] result in
+            switch result {
+            case .failure(let status): end(.failure(LocalClient.asUnknown(status)))
+            case .success(let (header, existing)):
+                leader = LeaderKey(
+                    name: request.name, key: key, rev: existing?.createRevision ?? header.revision, lease: lease)
+                if isOver { return withdraw() }
+                if let existing, existing.value != request.value {
+                    election.proclaim(leader, request.value, caller) { [self] result in
+                        if case .failure(let status) = result { return end(.failure(status)) }
+                        wait(header)
+                    }
+                } else {
+                    wait(header)
+                }
+            }
+        }
+    }
+
+    private func wait(_ header: ResponseHeader) {
+        if isOver { return withdraw() }
+        position = QueuePosition(election.client, caller, prefix: request.name + Bytes("/".utf8), revision: leader.rev) { [self] failure in
+            position = nil
+            if let failure { return end(.failure(LocalClient.asUnknown(failure))) }
+            end(.success(CampaignResponse(header: header, leader: leader).encoded()))
+        }
+    }
+
+    private func end(_ result: Result<Bytes, GRPCStatus>) {
+        guard !isOver else { return }
+        isOver = true
+        election.member.respond(reply, result)
+    }
+
+    func cancelled(_ call: Call) {
+        guard !isOver else { return }
+        isOver = true
+        position?.cancel()
+        position = nil
+        if !leader.key.isEmpty { withdraw() }
+    }
+
+    private func withdraw() {
+        var delete = DeleteRangeRequest()
+        delete.key = leader.key
+        let txn = TxnRequest(
+            compare: [election.isStill(leader)], success: [RequestOp(request: .requestDeleteRange(delete))], failure: [])
+        election.client.call("/etcdserverpb.KV/Txn", txn, caller, TxnResponse.self) { _ in }
+    }
+}
+
+/// Reports the current leader, each later one, and every value they proclaim.
+final class ObserveStream: ServiceStream {
+    private let election: ElectionService
+    private var caller: Caller
+    private let outlet: any StreamOutlet
+    private var watch: LocalWatch?
+    private var prefix: Bytes = []
+    private var leaderKey: Bytes?
+    private var isOver = false
+
+    init(_ election: ElectionService, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.election = election
+        self.caller = caller
+        self.outlet = outlet
+    }
+
+    func message(_ message: RawSpan) {
+        guard let request = try? LeaderRequest(decoding: message), prefix.isEmpty else {
+            return outlet.finish(EtcdError.undecodableRequest("LeaderRequest"))
+        }
+        prefix = request.name + Bytes("/".utf8)
+        do throws(GRPCStatus) { caller = try election.member.state.settled(caller) } catch {
+            isOver = true
+            return outlet.finish(LocalClient.asUnknown(error))
+        }
+        look()
+    }
+
+    private func look() {
+        election.findLeader(Bytes(prefix.dropLast()), caller) { [self] result in
+            guard !isOver else { return }
+            switch result {
+            case .failure(let status):
+                isOver = true
+                outlet.finish(status)
+            case .success(let found):
+                if let pair = found.pair { tell(found.header, pair) }
+                leaderKey = found.pair?.key
+                follow(from: found.header.revision + 1)
+            }
+        }
+    }
+
+    /// With a leader, this follows the values of its key until the key is deleted. Without one, it waits for the first key.
+    private func follow(from revision: Int64) {
+        watch?.close()
+        var create = WatchCreateRequest()
+        create.key = leaderKey ?? prefix
+        create.rangeEnd = leaderKey == nil ? rangeEnd(ofPrefix: prefix) : []
+        create.startRevision = revision
+        watch = LocalWatch(election.client, caller, create) { [weak self] response in self?.take(response) }
+    }
+
+    private func take(_ response: WatchResponse) {
+        guard !isOver else { return }
+        if response.canceled { return look() }
+        for event in response.events {
+            guard let pair = event.kv else { continue }
+            if event.type == .delete || leaderKey == nil {
+                watch?.close()
+                watch = nil
+                return look()
+            }
+            tell(response.header ?? ResponseHeader(), pair)
+        }
+    }
+
+    private func tell(_ header: ResponseHeader, _ pair: KeyValue) {
+        let response = LeaderResponse(header: header, kv: pair)
+        _ = outlet.send { response.append(to: &$0) }
+    }
+
+    func halfClosed() {}
+    func writable() {}
+
+    func cancelled() {
+        isOver = true
+        watch?.close()
+        watch = nil
+    }
+}

@@ -1,0 +1,227 @@
+// Reads and writes of keys. Serializable reads, and all reads on a single voter, are answered at once from the applied state.
+// Others wait until the leader has confirmed how far this member must have applied. Writes are checked, in the order in which
+// clients see the errors, and then proposed.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Telemetry
+import Transport
+
+package final class KVService {
+    let member: ReplicaServer
+    let waiters: AppliedIndexWaiters
+    let longReads: LongReads
+    let limiter: ClientLimiter
+    private let server: GRPCServer
+    private let quotas: QuotaService
+    /// Samples how long ranges take.
+    package var rangeTimes = SampledTimes()
+
+    init(
+        member: ReplicaServer, waiters: AppliedIndexWaiters, longReads: LongReads, limiter: ClientLimiter, server: GRPCServer,
+        quotas: QuotaService
+    ) {
+        self.member = member
+        self.waiters = waiters
+        self.longReads = longReads
+        self.limiter = limiter
+        self.server = server
+        self.quotas = quotas
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.KV/Range") { [unowned self] caller, message, reply in range(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Put") { [unowned self] caller, message, reply in put(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/DeleteRange") { [unowned self] caller, message, reply in deleteRange(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Txn") { [unowned self] caller, message, reply in txn(caller, message, reply) }
+        methods.add("/etcdserverpb.KV/Compact", for: .administrator, CompactionRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            member.propose(request, identity: identity, compactsTo: request.physical ? request.revision : 0, reply)
+        }
+        methods.add(stream: "/etcdserverpb.KV/RangeStream") { [unowned self] caller, outlet in
+            RangeStream(member, longReads, limiter, caller, outlet)
+        }
+    }
+
+    private func undecodable(_ error: WireError) -> GRPCStatus { EtcdError.undecodableRequest("\(error)") }
+
+    private func range(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        if member.readsAtOnce { return rangeNow(caller, message, reply) }
+        member.failing(reply) { () throws(GRPCStatus) in
+            let isSerializable: Bool
+            do {
+                let request = try RangeRequestView(decoding: message)
+                try RequestChecks.range(request)
+                isSerializable = request.serializable
+            } catch let error as WireError { throw undecodable(error) } catch let error as GRPCStatus { throw error } catch {
+                unreachable("\(error)")
+            }
+            if isSerializable { return rangeNow(caller, message, reply) }
+            // An unauthenticated caller must not be able to trigger a ReadIndex request.
+            if state.auth.isEnabled, try state.identify(caller) == .anonymous, !caller.isInternal { throw EtcdError.userEmpty }
+            waiters.later(message, reply) { [unowned self] message in rangeNow(caller, message, reply) }
+        }
+    }
+
+    private func rangeNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        if longReads.hasAnsweredEnough, let page = LatePage(self, caller, message, reply) { return longReads.resume(page) }
+        answerNow(caller, message, reply)
+    }
+
+    func answerNow(_ caller: Caller, _ message: RawSpan, _ reply: Reply) {
+        if case .told(let told) = reply { told.tellAll { $0.reading() } }
+        read(caller, reply, isLarge: hasRangeEnd(message)) { (output) throws(GRPCStatus) in
+            try answerRange(caller, message, weightMax: longReads.beginningWeight, &output)
+        }
+    }
+
+    /// Sends what `make` appends, then the remainder that it returns, provided the client's limit on large reads allows it.
+    @inline(__always)
+    private func read(_ caller: Caller, _ reply: Reply, isLarge: Bool, _ make: (inout Bytes) throws(GRPCStatus) -> AnswerRest?) {
+        guard let call = reply.call else {
+            return member.failing(reply) { () throws(GRPCStatus) in
+                var output: Bytes = []
+                guard let rest = try make(&output) else { return member.respond(reply, .success(output)) }
+                try limiter.admitLargeRead(caller)
+                reply.began(member.accessLog, answerBytes: output.count, nil)
+                longReads.send(reply, output, rest)
+            }
+        }
+        var (rest, bytes): (AnswerRest?, Int) = (nil, 0)
+        var (failure, isWanted): (GRPCStatus?, Bool) = (nil, false)
+        server.replyOrFail(call, isLarge: isLarge) { (output) throws(GRPCStatus) in
+            let start = output.count
+            isWanted = true
+            do throws(GRPCStatus) {
+                let made = try make(&output)
+                if made != nil { try limiter.admitLargeRead(from: call.connection) }
+                (rest, bytes) = (made, output.count - start)
+            } catch {
+                failure = error
+                throw error
+            }
+            return rest == nil
+        }
+        if isLarge { longReads.noteAnswered(bytes) }
+        if let rest { longReads.begin(LargeAnswer(longReads, call, rest)) }
+        if case .call = reply { return }
+        reply.began(member.accessLog, answerBytes: bytes, isWanted ? failure : GRPCStatus(.cancelled, "context canceled"))
+    }
+
+    /// A cheap guess based on the usual encoding: a key followed by a range end. Other field orders are valid, and return false.
+    private func hasRangeEnd(_ message: RawSpan) -> Bool {
+        guard message.byteCount > 2, message[byte: 0] == 0x0a, message[byte: 1] < 0x80 else { return false }
+        let next = 2 + Int(message[byte: 1])
+        return message.byteCount > next && message[byte: next] == 0x12
+    }
+
+    private func answerRange(
+        _ caller: Caller, _ message: RawSpan, weightMax: Int, _ output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
+        guard let start = rangeTimes.begin() else { return try readRange(caller, message, weightMax: weightMax, &output) }
+        var ok = false
+        defer {
+            let (seconds, weight) = rangeTimes.end(start)
+            member.families?.server.rangeDurationSeconds("\(ok)").observe(seconds, weight: weight)
+        }
+        let rest = try readRange(caller, message, weightMax: weightMax, &output)
+        ok = true
+        return rest
+    }
+
+    private func readRange(
+        _ caller: Caller, _ message: RawSpan, weightMax: Int, _ output: inout Bytes
+    ) throws(GRPCStatus) -> AnswerRest? {
+        do {
+            let request = try RangeRequestView(decoding: message)
+            try RequestChecks.range(request)
+            if caller.isInternal {
+                return try state.answerRange(request, weightMax: weightMax, into: &output)
+            } else {
+                return try state.range(request, try state.identify(caller), weightMax: weightMax, into: &output)
+            }
+        } catch let error as WireError { throw undecodable(error) } catch let error as GRPCStatus { throw error } catch {
+            unreachable("\(error)")
+        }
+    }
+
+    /// An unauthorized write has no effect: it neither reaches the log nor raises the NOSPACE alarm. `isSettled`: this member has applied
+    /// everything that was acknowledged before the call arrived.
+    private func put(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
+        do throws(GRPCStatus) {
+            let put = try CheckedPut(message)
+            let identity = try state.identify(caller)
+            try state.auth.check(identity, .write, key: put.request.key, rangeEnd: message.extracting(first: 0))
+            try member.spend(QuotaCost.put(keyBytes: put.request.key.byteCount, valueBytes: put.request.value.byteCount))
+            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofPut: put.request, state.kv), reply) {
+                return member.propose(put.checked, identity: identity, promised)
+            }
+            member.propose(put.checked, identity: identity, reply)
+        } catch {
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in put(caller, $0, reply, isSettled: true) }
+        }
+    }
+
+    private func deleteRange(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false) {
+        do throws(GRPCStatus) {
+            let delete = try CheckedDelete(message)
+            let identity = try state.identify(caller)
+            try state.authoriseDeleteRange(delete.request, identity)
+            member.propose(delete.checked, identity: identity, reply)
+        } catch {
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in deleteRange(caller, $0, reply, isSettled: true) }
+        }
+    }
+
+    /// `compares`: the result of compares over many keys, which were evaluated incrementally beforehand.
+    private func txn(_ caller: Caller, _ message: RawSpan, _ reply: Reply, isSettled: Bool = false, compares: SettledCompares? = nil) {
+        do throws(GRPCStatus) {
+            guard let read = try CheckedTxn(message, operationsMax: member.settings.maxTxnOperations) else {
+                let plain = try decodeRequest(TxnRequest.self, message).encoded()
+                return txn(caller, plain.rawSpan, reply, isSettled: isSettled)
+            }
+            let identity = try state.identify(caller)
+            let facts = read.facts
+            if facts.isReadOnly, !isSettled, !member.readsAtOnce, !facts.isSerializable {
+                try state.authoriseTxn(message, identity, atApply: false)
+                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+            }
+            if facts.comparesRanges, facts.isReadOnly || facts.readsHistory, compares == nil,
+                state.keysVisited(byTxn: message) >= LongEntry.keysMin
+            {
+                try state.authoriseTxn(message, identity, atApply: false)
+                let work = try LongCompares(member, waiters, reply.call ?? caller.call, message) { [unowned self] message, compares in
+                    txn(caller, message, reply, isSettled: isSettled, compares: compares)
+                }
+                return longReads.resume(work)
+            }
+            if facts.isReadOnly {
+                return self.read(caller, reply, isLarge: false) { (output) throws(GRPCStatus) in
+                    try state.readOnlyTxn(message, identity, compares: compares, weightMax: longReads.beginningWeight, into: &output)
+                }
+            }
+            try state.checkTxnProposal(message, identity, facts, compares: compares)
+            try member.spend(read.facts.cost)
+            // Members of etcd before 3.5.33, 3.6.14 and 3.7.1 would apply a nested put that all others refuse, so it stays out of the log.
+            if facts.cost > 0, state.alarms.isOutOfSpace, !state.alarms.isCorrupt {
+                if isSettled || member.readsAtOnce { throw EtcdError.noSpace }
+                // The alarm may have been disarmed at another member.
+                return waiters.later(message, reply) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+            }
+            if !member.quotas.isEmpty, let promised = try quotas.promiseRoom(member.quotas.growth(ofTxn: message, state.kv), reply) {
+                return member.propose(read.checked, identity: identity, promised)
+            }
+            member.propose(read.checked, identity: identity, reply)
+        } catch {
+            waiters.refuse(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
+        }
+    }
+
+}

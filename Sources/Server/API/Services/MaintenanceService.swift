@@ -1,0 +1,191 @@
+// Maintenance requests: alarms, status, hashes, snapshots and versions.
+
+import Compatibility
+import GRPC
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Telemetry
+import Transport
+
+package final class MaintenanceService {
+    private let member: ReplicaServer
+    private let scans: Worker
+
+    init(member: ReplicaServer, scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add("/etcdserverpb.Maintenance/Alarm", for: .user, AlarmRequest.self) {
+            [unowned self] (identity, request, reply) throws(GRPCStatus) in
+            if request.action != .get { try state.auth.checkAdmin(identity) }
+            // An alarm request without a member and a type has no effect in any release, and would crash a 3.4 member.
+            guard request.isMeaningful else { return member.respond(reply, with: AlarmResponse(header: state.responseHeader)) }
+            member.propose(request, identity: identity, reply)
+        }
+        methods.add("/etcdserverpb.Maintenance/Status", for: .user, StatusRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            member.respond(reply, with: status())
+        }
+        methods.add("/etcdserverpb.Maintenance/Defragment", for: .administrator, DefragmentRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            member.defragment { [unowned self] error in
+                member.respond(reply, error.map { .failure(GRPCStatus(.unknown, "\($0)")) } ?? .success(DefragmentResponse().encoded()))
+            }
+        }
+        methods.add("/etcdserverpb.Maintenance/Hash", for: .administrator, HashRequest.self) {
+            [unowned self] (_, _, reply) throws(GRPCStatus) in
+            let times = member.families?.mvcc.hashDurationSeconds
+            hash(0, times, reply) { [unowned self] result in
+                HashResponse(header: state.responseHeader, hash: result.hash).encoded()
+            }
+        }
+        methods.add("/etcdserverpb.Maintenance/HashKV", for: .administrator, HashKVRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            let times = member.families?.mvcc.hashRevDurationSeconds
+            hash(request.revision, times, reply) { [unowned self] result in
+                HashKVResponse(
+                    header: state.responseHeader, hash: result.hash, compactRevision: result.compactRevision,
+                    hashRevision: result.revision
+                ).encoded()
+            }
+        }
+        methods.add("/etcdserverpb.Maintenance/MoveLeader", for: .administrator, MoveLeaderRequest.self) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            guard member.isLeader else { throw EtcdError.notLeader }
+            guard let target = state.membership[MemberID(request.targetID)], !target.isLearner else {
+                throw EtcdError.badLeaderTransferee
+            }
+            moveLeader(to: target.id) { [unowned self] result in
+                member.respond(reply, result.map { MoveLeaderResponse().encoded() })
+            }
+        }
+        methods.add("/etcdserverpb.Maintenance/Downgrade", for: .administrator, DowngradeRequest.self, freshness: .linearizable) {
+            [unowned self] (_, request, reply) throws(GRPCStatus) in
+            try downgrade(request, reply)
+        }
+        methods.add(stream: "/etcdserverpb.Maintenance/Snapshot") { [unowned self] caller, outlet in
+            SnapshotStream(member, scans, caller, outlet)
+        }
+    }
+
+    /// The versions of this server, of the cluster, and of the store.
+    package var versions: String {
+        let cluster = state.membership.version.map { "\($0)" } ?? "not_decided"
+        let storage = member.level.hasStorageVersion ? ",\"storage\":\"\(storageVersion ?? "unknown")\"" : ""
+        return "{\"etcdserver\":\"\(member.serverVersion)\",\"etcdcluster\":\"\(cluster)\"\(storage)}"
+    }
+
+    /// Follows the cluster's version. Up to 3.5 a store does not record its own, and is reported as 3.5.
+    var storageVersion: String? { state.membership.version.map { "\($0.storageVersion ?? Level.v3_5.version)" } }
+
+    func status() -> StatusResponse {
+        var response = StatusResponse()
+        response.header = state.responseHeader
+        response.version = member.serverVersion
+        response.dbSize = Int64(member.store.allocatedBytes)
+        response.dbSizeInUse = Int64(member.store.usedBytes)
+        response.leader = member.leader.rawValue
+        response.isLearner = member.isLearner
+        response.raftIndex = member.committed
+        response.raftTerm = member.term
+        response.raftAppliedIndex = state.appliedIndex
+        response.errors =
+            (member.hasLeader ? [] : [EtcdError.noLeader.message])
+            + state.alarms.list().map { alarm in
+                "memberID:\(alarm.member) alarm:\(alarm.type == .nospace ? "NOSPACE" : alarm.type == .corrupt ? "CORRUPT" : "NONE") "
+            }
+        response.dbSizeQuota = Int64(member.settings.quotaBytes ?? 0)
+        if member.level.hasStorageVersion { response.storageVersion = storageVersion ?? "" }
+        var downgrade = DowngradeInfo()
+        downgrade.enabled = state.membership.downgrade.isEnabled
+        downgrade.targetVersion = state.membership.downgrade.target
+        response.downgradeInfo = downgrade
+        return response
+    }
+
+    /// Hands the leadership over, and waits until the other member leads.
+    private func moveLeader(to target: MemberID, _ done: @escaping (Result<Void, GRPCStatus>) -> Void) {
+        guard target != member.identity.member else { return done(.success(())) }
+        let deadline = member.loop.now + member.settings.requestTimeout
+        member.transferLeadership(to: target)
+        func look() {
+            if member.leader == target { return done(.success(())) }
+            guard member.loop.now < deadline, !member.isStopped else { return done(.failure(EtcdError.timeoutLeaderTransfer)) }
+            member.loop.schedule(after: member.settings.heartbeat / 2, look)
+        }
+        look()
+    }
+
+    /// Hashes the store incrementally, so that a large store does not block other calls.
+    private func hash(_ revision: Int64, _ times: Histogram?, _ reply: Reply, _ done: @escaping (StoreHash) -> Bytes) {
+        let began = Linux.Clock.monotonic()
+        hash(revision) { [unowned self] result in
+            times?.observe(nanoseconds: Linux.Clock.monotonic() - began)
+            member.respond(reply, result.map(done))
+        }
+    }
+
+    package func hash(_ revision: Int64, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void) {
+        // A hash computed by a compaction remains valid for its revision, even after later compactions.
+        if let remembered = state.kv.compactionHash(revision) { return done(.success(remembered)) }
+        do throws(KeyValueError) {
+            continueHash(try state.kv.beginHash(revision), state.kv, done)
+        } catch { done(.failure(GRPCStatus(error))) }
+    }
+
+    private func continueHash(
+        _ job: HashJob, _ kv: KeyValueStore, _ done: @escaping (Result<StoreHash, GRPCStatus>) -> Void
+    ) {
+        // A snapshot may have replaced the store in the meantime.
+        guard kv === state.kv else { return done(.failure(EtcdError.timeout)) }
+        var job = job
+        do throws(KeyValueError) {
+            if let result = try kv.hashStep(&job, budget: 2_000) {
+                done(.success(result))
+            } else {
+                let next = job
+                member.loop.schedule(after: 0) { [weak self] in self?.continueHash(next, kv, done) }
+            }
+        } catch { done(.failure(GRPCStatus(error))) }
+    }
+
+    private func downgrade(_ request: DowngradeRequest, _ reply: Reply) throws(GRPCStatus) {
+        switch request.action {
+        case .validate, .enable:
+            guard let target = ClusterVersion(request.version.filter { $0 == "." }.count == 1 ? request.version + ".0" : request.version)
+            else { throw EtcdError.wrongDowngradeVersionFormat }
+            guard let current = state.membership.version else { throw EtcdError.clusterVersionNotFound }
+            // A 3.4 member panics when it finds this request in its log, and again at every start.
+            guard current.knowsMembershipRequests else { throw EtcdError.notCapable }
+            guard target.release == current.release.oneBelow else {
+                throw EtcdError.invalidDowngradeTargetVersion
+            }
+            guard !state.membership.downgrade.isEnabled else { throw EtcdError.downgradeInProgress }
+            let answer = DowngradeResponse(header: state.responseHeader, version: member.level.shown(current))
+            guard request.action == .enable else { return member.respond(reply, with: answer) }
+            setDowngrade(enabled: true, "\(target.release)", reply, answer)
+        case .cancel:
+            let version = state.membership.version.map { member.level.shown($0) } ?? ""
+            let answer = DowngradeResponse(header: state.responseHeader, version: version)
+            guard state.membership.downgrade.isEnabled else { return member.respond(reply, with: answer) }
+            setDowngrade(enabled: false, "", reply, answer)
+        default: throw EtcdError.unknownMethod
+        }
+    }
+
+    private func setDowngrade(enabled: Bool, _ target: String, _ reply: Reply, _ answer: DowngradeResponse) {
+        var request = MembershipPB.DowngradeInfoSetRequest()
+        request.enabled = enabled
+        request.ver = target
+        member.propose(request, .body { [unowned self] result in member.respond(reply, result.map { _ in answer.encoded() }) })
+    }
+}

@@ -1,0 +1,67 @@
+// Checking a password takes tens of milliseconds of CPU, and unauthenticated clients can trigger it. One thread therefore checks one
+// password at a time, in fair order (`FairQueue`), and skips calls that were cancelled.
+
+import GRPC
+import Linux
+import Primitives
+import Replica
+import Transport
+
+final class PasswordQueue {
+    private struct Job {
+        var call: Call?
+        /// Starts the work on the thread.
+        var begin: () -> Void
+        var refuse: () -> Void
+    }
+
+    /// How many jobs the queue holds. A single client may fill it while nobody else waits.
+    private static let waitingMax = 1_000
+
+    private unowned let member: ReplicaServer
+    private unowned let server: GRPCServer
+    private let worker = Worker(name: "passwords")
+    private var waiting = FairQueue<Job>(countMax: PasswordQueue.waitingMax)
+    private var isBusy = false
+
+    init(_ member: ReplicaServer, _ server: GRPCServer) {
+        self.member = member
+        self.server = server
+    }
+
+    /// Queues `work`, then calls `done` with its result. Neither runs if the call is cancelled while it is queued.
+    func run<Result: Sendable>(
+        _ caller: Caller, _ reply: Reply, _ work: @escaping @Sendable () -> Result, _ done: @escaping (Result) -> Void
+    ) {
+        var call = caller.call
+        if case .call(let own) = reply { call = own }
+        let job = Job(
+            call: call,
+            begin: { [unowned self] in
+                worker.run(member.loop, work) { [unowned self] result in
+                    isBusy = false
+                    done(result)
+                    next()
+                }
+            },
+            refuse: { [unowned self] in member.respond(reply, .failure(EtcdError.tooManyRequests)) })
+        let origin = FairQueue<Job>.Origin(
+            host: call.flatMap { server.address(of: $0) }.map(PasswordQueue.host) ?? "", connection: call?.connection ?? -1)
+        waiting.append(job, from: origin)?.refuse()
+        next()
+    }
+
+    private func next() {
+        while !isBusy, let job = waiting.removeFirst() {
+            if let call = job.call, !server.isOpen(call) { continue }
+            isBusy = true
+            job.begin()
+        }
+    }
+
+    /// An address without its port.
+    private static func host(_ address: String) -> String {
+        guard let colon = address.lastIndex(of: ":") else { return address }
+        return String(address[..<colon])
+    }
+}

@@ -1,0 +1,67 @@
+// Per-prefix quotas. The member that receives a write enforces them before proposing it, and counts in-flight writes as already applied.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Telemetry
+
+final class QuotaService {
+    private let member: ReplicaServer
+
+    init(member: ReplicaServer) {
+        self.member = member
+    }
+
+    private var state: StateMachine { member.state }
+
+    func register(in methods: MethodTable) {
+        methods.add(RPC.Quotas.list.path, for: .user, CoveyPB.QuotasRequest.self, freshness: .linearizable) {
+            [unowned self] (identity, _, reply) throws(GRPCStatus) in
+            // A user only sees the quotas of prefixes that they may read.
+            let seen = member.quotas.quotas.filter { quota in
+                do throws(GRPCStatus) {
+                    try state.auth.check(identity, .read, key: quota.prefix, rangeEnd: rangeEnd(ofPrefix: quota.prefix))
+                } catch { return false }
+                return true
+            }
+            member.respond(
+                reply,
+                with: CoveyPB.QuotasResponse(
+                    quotas: seen.map { CoveyPB.Quota(prefix: $0.prefix, limit: Int64($0.limit), used: Int64($0.used)) },
+                    ignored: state.auth.allowsEverything(identity, .read) ? member.quotas.ignored : []))
+        }
+    }
+
+    /// Reserves quota for a write, and returns a reply that releases the reservation. Returns nil if the write grows no prefix with a
+    /// quota.
+    func promiseRoom(_ growth: PrefixQuotas.Growth, _ reply: Reply) throws(GRPCStatus) -> Reply? {
+        if growth.isEmpty { return nil }
+        if let full = member.quotas.refusal(growth) {
+            // Uses a status code that clients do not retry.
+            throw GRPCStatus(
+                .failedPrecondition,
+                "covey: quota exceeded: keys below \(AccessKeyText.text(full.prefix)) take \(full.used) of \(full.limit) bytes; "
+                    + "delete some, or see: covey quota set")
+        }
+        member.quotas.promise(growth)
+        return .told(PromisedRoom(member.quotas, growth, reply))
+    }
+}
+
+/// Holds a write's quota reservation until the write is applied or fails.
+private final class PromisedRoom: ToldCall {
+    let reply: Reply
+    private let quotas: PrefixQuotas
+    private let growth: PrefixQuotas.Growth
+
+    init(_ quotas: PrefixQuotas, _ growth: PrefixQuotas.Growth, _ reply: Reply) {
+        self.quotas = quotas
+        self.growth = growth
+        self.reply = reply
+    }
+
+    func end(answerBytes: Int, _ failure: GRPCStatus?) { quotas.release(growth) }
+}

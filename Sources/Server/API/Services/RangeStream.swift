@@ -1,0 +1,158 @@
+// RangeStream sends a range as a stream of responses. Each is produced when the previous one has been sent.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+
+final class RangeStream: ServiceStream, LongRead {
+    private let member: ReplicaServer
+    private let longReads: LongReads
+    private let limiter: ClientLimiter
+    private let caller: Caller
+    private let outlet: any StreamOutlet
+    private var pieces: AnswerPieces?
+    /// A large response that cannot be split into messages.
+    private var single: AnswerInParts?
+    /// The store's revision when the read began, which all parts of the response show.
+    private var shownRevision: Int64 = 0
+    private var keysMax = 10
+    private var hasStarted = false
+    private var isOver = false
+    /// Guards against spurious `writable` calls while the next chunk is already scheduled.
+    private var waitsForRoom = false
+
+    private static let queuedMax = 256 << 10
+
+    init(_ member: ReplicaServer, _ longReads: LongReads, _ limiter: ClientLimiter, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.member = member
+        self.longReads = longReads
+        self.limiter = limiter
+        self.caller = caller
+        self.outlet = outlet
+    }
+
+    var connection: Int32 { outlet.connection }
+    var queuedBytes: Int { outlet.queuedBytes }
+    var revision: Int64? { pieces?.rest.revision }
+    /// The weight of one message; see `RangeOptions.weight`.
+    private var pieceWeight: Int { min(outlet.pieceBytes, longReads.pieceWeight) }
+
+    func message(_ message: RawSpan) {
+        guard !hasStarted else { return }
+        hasStarted = true
+        do {
+            let request = try RangeRequestView(decoding: message)
+            try RequestChecks.range(request)
+            let options = RangeOptions(request)
+            if options.order != .none, options.order == .descend || options.target != .key {
+                throw GRPCStatus(.unimplemented, "RangeStream does not support custom sort orders")
+            }
+            if options.minModRevision != 0 || options.maxModRevision != 0 || options.minCreateRevision != 0
+                || options.maxCreateRevision != 0
+            {
+                throw GRPCStatus(.unimplemented, "RangeStream does not support revision filters")
+            }
+            if request.serializable || member.readsAtOnce { return try begin(request, options) }
+            // An unauthenticated caller must not be able to trigger a ReadIndex request.
+            if member.state.auth.isEnabled, try member.state.identify(caller) == .anonymous { throw EtcdError.userEmpty }
+            let copy = Bytes(message)
+            member.linearizable { [weak self] failure in
+                guard let self, !isOver else { return }
+                if let failure { return end(failure) }
+                do { try begin(try RangeRequestView(decoding: copy.rawSpan), options) } catch { self.failed(error) }
+            }
+        } catch { failed(error) }
+    }
+
+    private func begin(_ request: borrowing RangeRequestView, _ options: RangeOptions) throws {
+        try member.state.authoriseRange(request, try member.state.identify(caller))
+        if options.countOnly || options.target != .key { return try answerInOne(request) }
+        try limiter.admitLargeRead(from: connection)
+        shownRevision = member.state.kv.visibleRevision
+        let rest = AnswerRest(try member.state.kv.openRange(request.key, request.rangeEnd, options))
+        // The size of one message decides how many keys the next has.
+        pieces = AnswerPieces(longReads, rest, for: self, aheadMax: 1)
+        longReads.begin(self)
+    }
+
+    /// Answers in one message: a count, or pairs whose order is known only after the last one was read.
+    private func answerInOne(_ request: borrowing RangeRequestView) throws(GRPCStatus) {
+        var body: Bytes = []
+        if let rest = try member.state.answerRange(request, weightMax: pieceWeight, into: &body) {
+            try limiter.admitLargeRead(from: connection)
+            single = AnswerInParts(longReads, outlet, body, rest) { [weak self] in self?.end($0) }
+        } else if outlet.send({ output in output.appendWire(1, message: body.rawSpan) }) != nil {
+            end(.ok)
+        }
+    }
+
+    private func failed(_ error: any Error) {
+        do { throw error } catch let error as GRPCStatus { end(error) } catch let error as KeyValueError { end(GRPCStatus(error)) } catch {
+            end(EtcdError.undecodableRequest("\(error)"))
+        }
+    }
+
+    func goOn() -> Bool {
+        guard !isOver, let pieces else { return false }
+        let pairs = pieces.take()
+        if let bytes = pairs?.count {
+            if bytes < member.settings.maxRequestBytes / 2 { keysMax = min(keysMax * 2, 1 << 20) }
+            if bytes > member.settings.maxRequestBytes * 2 { keysMax = max(1, keysMax / 2) }
+        }
+        do throws(GRPCStatus) { try pieces.readAhead(weightMax: pieceWeight, keysMax: keysMax) } catch {
+            end(error)
+            return false
+        }
+        guard var pairs else { return false }
+        // The last chunk ends with `more` and `count`.
+        var head = RangeResponse()
+        if pieces.isFinished {
+            head.header = member.state.responseHeader
+            head.header?.revision = shownRevision
+        }
+        let start = head.encoded()
+        let queued = outlet.send { output in
+            output.appendWireHeader(1, length: start.count + pairs.count)
+            output += start
+            output += pairs
+        }
+        guard let queued else { return false }
+        pieces.reuse(&pairs)
+        if pieces.isFinished {
+            end(.ok)
+            return false
+        }
+        if queued <= RangeStream.queuedMax { return true }
+        waitsForRoom = true
+        outlet.notifyWritable()
+        return false
+    }
+
+    func giveUp() { end(EtcdError.readTooSlowly) }
+
+    private func end(_ status: GRPCStatus) {
+        guard !isOver else { return }
+        cancelled()
+        outlet.finish(status)
+    }
+
+    func halfClosed() {}
+
+    func cancelled() {
+        isOver = true
+        // Compactions no longer have to keep this revision.
+        pieces = nil
+        single.take()?.cancel()
+        longReads.end(self)
+    }
+
+    func writable() {
+        single?.writable()
+        guard waitsForRoom, !isOver else { return }
+        waitsForRoom = false
+        longReads.resume(self)
+    }
+}

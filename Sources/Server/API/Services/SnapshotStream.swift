@@ -1,0 +1,163 @@
+// Maintenance.Snapshot streams the store as a file. Another thread builds the image chunk by chunk as the client takes it, so its
+// size costs neither memory nor time on the main thread. During the transfer the store cannot reuse freed pages, and grows; a
+// client that stops reading is therefore cut off.
+
+import GRPC
+import LMDB
+import Linux
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+
+final class SnapshotStream: ServiceStream {
+    private static let pieceBytes = 32 * 1024
+    private static let piecesAhead = 32
+
+    private let member: ReplicaServer
+    private let scans: Worker
+    private let caller: Caller
+    private let outlet: any StreamOutlet
+    private var producer: SnapshotProducer?
+    private var hasStarted = false
+    private var startedAt: UInt64 = 0
+    private var isOver = false
+    /// Runs while the client's send queue is full. If it fires before the client reads more, the stream fails.
+    private var patience: TimerID?
+
+    init(_ member: ReplicaServer, _ scans: Worker, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.member = member
+        self.scans = scans
+        self.caller = caller
+        self.outlet = outlet
+    }
+
+    func message(_ message: RawSpan) {
+        guard !hasStarted else { return }
+        hasStarted = true
+        do throws(GRPCStatus) { _ = try member.state.requireAdmin(caller) } catch { return end(error) }
+        member.whenStored { [weak self] in
+            guard let self, !isOver else { return }
+            producer = SnapshotProducer(member, scans)
+            startedAt = Linux.Clock.monotonic()
+            more()
+        }
+    }
+
+    private func more() {
+        producer?.pieces(SnapshotStream.piecesAhead, of: SnapshotStream.pieceBytes) { [weak self] result in
+            self?.take(result)
+        }
+    }
+
+    private func take(_ result: Result<[SnapshotProducer.Piece], StoreError>) {
+        guard !isOver else { return }
+        switch result {
+        case .failure(let error): end(GRPCStatus(.internal, "cannot read the store: \(error)"))
+        case .success(let pieces):
+            // The stores of 3.5 have no version.
+            let version = member.state.membership.version?.storageVersion.map { "\($0)" } ?? ""
+            var queued = 0
+            for piece in pieces {
+                var response = SnapshotResponse()
+                response.remainingBytes = UInt64(piece.remaining)
+                response.blob = piece.bytes
+                response.version = version
+                guard let waiting = outlet.send({ response.append(to: &$0) }) else { return cancelled() }
+                queued = waiting
+            }
+            if pieces.isEmpty || pieces[pieces.count - 1].isLast { return end(.ok) }
+            if queued > SnapshotStream.waitingBytesMax { waitForClient() } else { more() }
+        }
+    }
+
+    private static let waitingBytesMax = 1 << 20
+
+    private func waitForClient() {
+        outlet.notifyWritable()
+        let seconds = member.settings.snapshotPatience / 1_000_000_000
+        patience = member.loop.schedule(after: member.settings.snapshotPatience) { [weak self] in
+            guard let self, !isOver else { return }
+            member.warn("closing snapshot stream because the client stopped reading", [("waited", "\(seconds)s")])
+            end(GRPCStatus(.deadlineExceeded, "the snapshot was not read for \(seconds) s; request it again"))
+        }
+    }
+
+    private func stopWaiting() {
+        if let patience { member.loop.cancel(patience) }
+        patience = nil
+    }
+
+    func writable() {
+        // Ignore spurious calls while the next chunks are already being read.
+        guard patience != nil else { return }
+        stopWaiting()
+        if !isOver { more() }
+    }
+    func halfClosed() {}
+
+    func cancelled() {
+        if !isOver, startedAt > 0 {
+            member.families?.disk.backendSnapshotDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - startedAt)
+        }
+        isOver = true
+        stopWaiting()
+        producer = nil
+    }
+
+    private func end(_ status: GRPCStatus) {
+        guard !isOver else { return }
+        cancelled()
+        outlet.finish(status)
+    }
+}
+
+/// Builds the chunks on the scanning thread.
+final class SnapshotProducer {
+    struct Piece: Sendable {
+        var bytes: Bytes
+        var remaining: Int
+        var isLast: Bool
+    }
+
+    /// Only the scanning thread uses the image. It is released there or, after the end of the stream, on any thread.
+    private final class Box: @unchecked Sendable {
+        var image: SnapshotImage?
+    }
+
+    private let box = Box()
+    private let member: ReplicaServer
+    private let scans: Worker
+
+    init(_ member: ReplicaServer, _ scans: Worker) {
+        self.member = member
+        self.scans = scans
+    }
+
+    func pieces(_ count: Int, of bytes: Int, _ done: @escaping (Result<[Piece], StoreError>) -> Void) {
+        let store = member.store
+        let box = box
+        scans.run(member.loop, { SnapshotProducer.take(store, box, count, bytes) }, done)
+    }
+
+    private static func take(_ store: LMDBStore, _ box: Box, _ count: Int, _ bytes: Int) -> Result<[Piece], StoreError> {
+        do throws(StoreError) {
+            if box.image == nil { box.image = try store.snapshot() }
+        } catch { return .failure(error) }
+        guard let image = box.image else { return .success([]) }
+        return .success(take(image, count, bytes))
+    }
+
+    /// The digest is sent in a message of its own.
+    private static func take(_ image: SnapshotImage, _ count: Int, _ bytes: Int) -> [Piece] {
+        var pieces: [Piece] = []
+        let digestBytes = image.fileBytes - image.imageBytes
+        while pieces.count < count {
+            let data = image.remainingBytes - digestBytes
+            guard let piece = image.next(data > 0 ? min(bytes, data) : digestBytes) else { break }
+            pieces.append(
+                Piece(bytes: piece, remaining: max(0, image.remainingBytes - digestBytes), isLast: image.remainingBytes == 0))
+        }
+        return pieces
+    }
+}

@@ -1,0 +1,74 @@
+// One LeaseTimeToLive call. After a linearizable read, the local state shows whether the lease exists and which keys it has. Only the
+// remaining TTL comes from the leader. A long key list is streamed like any large response.
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import RaftTransport
+import Replica
+import StateMachine
+import Transport
+
+struct TimeToLiveCall {
+    let service: LeaseService
+    let request: LeaseTimeToLiveRequest
+    let caller: Caller
+    let reply: Reply
+
+    private var id: LeaseID { LeaseID(request.id) }
+
+    func start() {
+        service.member.linearizableAcrossElections { failure in
+            if let failure { return service.member.respond(reply, .failure(failure)) }
+            if let response = service.timeToLive(id) { finish(response) } else { askLeader() }
+        }
+    }
+
+    private func askLeader() {
+        var asked = LeasePB.LeaseInternalRequest()
+        asked.leaseTimeToLiveRequest = LeaseTimeToLiveRequest(id: request.id)
+        // A member that has just been elected knows the time only once it has applied the first entry of its term.
+        let restart = {
+            _ = service.member.loop.schedule(after: 1_000_000) { start() }
+        }
+        service.forwarder.forward("/leases/internal", body: asked.encoded(), ifElected: restart) { result in
+            service.member.failing(reply) { () throws(GRPCStatus) in finish(try response(in: try result.get())) }
+        }
+    }
+
+    private func response(in answer: PeerResponse) throws(GRPCStatus) -> LeaseTimeToLiveResponse {
+        // This is not an error: a lease that does not exist has no time left.
+        if answer.status == 404 { return LeaseTimeToLiveResponse(id: request.id, ttl: -1) }
+        guard answer.status == 200, let response = (try? LeasePB.LeaseInternalResponse(decoding: answer.body))?.leaseTimeToLiveResponse
+        else { throw GRPCStatus(.unknown, answer.text) }
+        return response
+    }
+
+    private func finish(_ response: LeaseTimeToLiveResponse) {
+        guard request.keys, response.ttl >= 0 else { return send(response) }
+        service.member.betweenEntries { service.member.failing(reply) { () throws(GRPCStatus) in try sendWithKeys(response) } }
+    }
+
+    private func sendWithKeys(_ response: LeaseTimeToLiveResponse) throws(GRPCStatus) {
+        guard let keys = service.member.state.lessor.keys(of: id) else { return send(LeaseTimeToLiveResponse(id: request.id, ttl: -1)) }
+        // Checked here, so that it covers exactly the keys that are sent.
+        try service.member.state.authoriseTimeToLive(id, withKeys: true, try service.member.state.identify(caller))
+        var response = response
+        guard keys.count > LeaseService.listedAtOnceMax else {
+            response.keys = Array(keys.all)
+            return send(response)
+        }
+        if let call = reply.call ?? caller.call { try service.limiter.admitLargeRead(from: call.connection) }
+        response.header = service.member.state.responseHeader
+        let beginning = response.encoded()
+        reply.began(service.member.accessLog, answerBytes: beginning.count, nil)
+        service.longReads.send(reply, beginning, AnswerRest(keys: keys.parts, field: 0x2a))
+    }
+
+    private func send(_ response: LeaseTimeToLiveResponse) {
+        var response = response
+        response.header = service.member.state.responseHeader
+        service.member.respond(reply, with: response)
+    }
+}

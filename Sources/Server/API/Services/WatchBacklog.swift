@@ -1,0 +1,147 @@
+// The send queue of a watch stream that has large events. It sends them, and everything after them, in chunks as the client consumes them,
+// scheduled with the other long reads. Encoded events are shared by all streams, and the events of a large revision stay in the store, so a
+// stream only holds the chunk in flight.
+//
+//     message 1: head, chunk | chunk | chunk ...    message 2: head, chunk | chunk ...      (several when the watcher wants fragments)
+
+import GRPC
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+
+final class WatchBacklog: LongRead {
+    enum Events {
+        case none
+        /// `ends`: where its messages end.
+        case encoded(WatchEventBlock, ends: [Int])
+        case stored(StoredEvents)
+    }
+
+    /// Sending pauses while more than this many bytes are queued for the client.
+    private static let queuedMax = 64 << 10
+    /// The memory of an item without its events.
+    private static let itemBytes = 256
+
+    private unowned let longReads: LongReads
+    private let outlet: any StreamOutlet
+    private var items = Deque<(head: Bytes, events: Events, bytes: Int)>()
+    /// The memory that the items keep alive.
+    private(set) var bytes = 0
+    /// Progress within the first item: the index of the current message, and the event bytes sent so far.
+    private var message = 0
+    private var sent = 0
+    private var isWaiting = false
+    /// The revisions of the stored events among the items.
+    private var revisions: [Int64: Int] = [:]
+    /// Called when everything was sent, or with the reason why it cannot be.
+    private var done: ((GRPCStatus?) -> Void)?
+
+    init(_ longReads: LongReads, _ outlet: any StreamOutlet, _ done: @escaping (GRPCStatus?) -> Void) {
+        self.longReads = longReads
+        self.outlet = outlet
+        self.done = done
+        isWaiting = true
+        longReads.begin(self)
+    }
+
+    var countsTowardLimit: Bool { false }
+    var connection: Int32 { outlet.connection }
+    var queuedBytes: Int { outlet.queuedBytes }
+    var revision: Int64? { revisions.keys.min() }
+
+    /// Whether the last item has the same events, for another watcher of the stream. Adding them again then takes no memory.
+    func endsWith(_ block: WatchEventBlock) -> Bool {
+        guard !items.isEmpty, case .encoded(let last, _) = items[items.count - 1].events else { return false }
+        return last === block
+    }
+
+    /// `head`: what comes before the events in each message.
+    func add(_ head: Bytes, _ events: Events) {
+        var size = Self.itemBytes
+        if case .encoded(let block, _) = events, !endsWith(block) { size += block.bytes.count }
+        if case .stored(let stored) = events { revisions[stored.revision, default: 0] += 1 }
+        items.append((head, events, size))
+        bytes += size
+    }
+
+    /// Called when the stream is writable again.
+    func resume() {
+        guard !isWaiting, done != nil else { return }
+        isWaiting = true
+        longReads.resume(self)
+    }
+
+    func goOn() -> Bool {
+        // Small messages leave together, but what was measured or read from the store is enough for one step.
+        for _ in 0..<64 {
+            guard let (head, events, _) = items.first else { return end(nil) }
+            guard outlet.queuedBytes <= Self.queuedMax else {
+                isWaiting = false
+                outlet.notifyWritable()
+                return false
+            }
+            let pieceBytes = min(outlet.pieceBytes, longReads.pieceWeight)
+            switch events {
+            case .none:
+                _ = outlet.send { $0 += head }
+                dropFirst()
+            case .encoded(let block, let ends):
+                let bytes = block.bytes
+                send(bytes.rawSpan.extracting(sent..<min(ends[message], sent + pieceBytes)), head, ends)
+            case .stored(let stored):
+                do throws(GRPCStatus) { try goOn(with: stored, head, pieceBytes) } catch { return end(error) }
+                return true
+            }
+        }
+        return true
+    }
+
+    private func goOn(with stored: StoredEvents, _ head: Bytes, _ pieceBytes: Int) throws(GRPCStatus) {
+        let piece: Bytes
+        do throws(KeyValueError) {
+            guard try stored.measure(longReads.member.state.kv) else { return }
+            piece = try stored.read(longReads.member.state.kv, bytesMax: min(pieceBytes, stored.ends[message] - sent)).bytes
+        } catch { throw GRPCStatus(.unavailable, "covey: this member restored a snapshot while sending events; retry the watch") }
+        let size = head.count + stored.ends[message] - sent
+        guard size <= Int(Int32.max) else { throw EtcdError.answerTooLarge(size) }
+        if !piece.isEmpty { send(piece.rawSpan, head, stored.ends) }
+    }
+
+    private func send(_ piece: RawSpan, _ head: Bytes, _ ends: [Int]) {
+        if sent == (message == 0 ? 0 : ends[message - 1]) {
+            outlet.begin(rest: ends[message] - sent - piece.byteCount) { output in
+                output += head
+                if message < ends.count - 1 { WatchStream.markFragment(&output) }
+                output.append(piece)
+            }
+        } else {
+            outlet.sendRest(piece)
+        }
+        sent += piece.byteCount
+        if sent == ends[message] { message += 1 }
+        if message == ends.count { dropFirst() }
+    }
+
+    private func dropFirst() {
+        let item = items.removeFirst()
+        (bytes, message, sent) = (bytes - item.bytes, 0, 0)
+        guard case .stored(let stored) = item.events, let count = revisions[stored.revision] else { return }
+        revisions[stored.revision] = count == 1 ? nil : count - 1
+    }
+
+    func giveUp() { _ = end(EtcdError.readTooSlowly) }
+
+    /// Discards the remaining items.
+    func cancel() {
+        done = nil
+        _ = end(nil)
+    }
+
+    private func end(_ failure: GRPCStatus?) -> Bool {
+        (items, revisions) = (Deque(), [:])
+        longReads.end(self)
+        done.take()?(failure)
+        return false
+    }
+}

@@ -1,0 +1,323 @@
+// Watch streams. Passes requests to the `WatchHub`, and encodes its deliveries as messages. A stream whose client does not keep up rejects
+// deliveries. When it is writable again, its watchers catch up from the store.
+
+import GRPC
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Replica
+import StateMachine
+import Telemetry
+import Transport
+
+package final class WatchService: WatchSink {
+    /// How many bytes may wait on a stream before its watchers are paused.
+    static let queueBytesMax = 4 << 20
+
+    let member: ReplicaServer
+    fileprivate let longReads: LongReads
+    /// Indexed by tag. A tag can be reused, because the hub resets it to 0 when it closes the stream. Tag 0 is never assigned.
+    private var streams: [WatchStream?] = [nil]
+    private var freeTags: [UInt64] = []
+    /// A member may deliver a million events a second.
+    private var times = SampledTimes()
+
+    /// The event bytes copied to streams in the current loop iteration.
+    private var copied = (turn: UInt64(0), bytes: 0)
+
+    init(member: ReplicaServer, longReads: LongReads) {
+        self.member = member
+        self.longReads = longReads
+    }
+
+    func register(in methods: MethodTable) {
+        methods.add(stream: "/etcdserverpb.Watch/Watch") { [unowned self] caller, outlet in WatchStream(self, caller, outlet) }
+    }
+
+    package var streamCount: Int { streams.count - 1 - freeTags.count }
+
+    func add(_ stream: WatchStream) -> UInt64 {
+        guard let tag = freeTags.popLast() else {
+            streams.append(stream)
+            return UInt64(streams.count - 1)
+        }
+        streams[Int(tag)] = stream
+        return tag
+    }
+
+    /// Whether this loop iteration has budget left to copy `bytes` of events. Small events are cheaper to copy than to defer.
+    func mayCopy(_ bytes: Int) -> Bool {
+        if bytes < 4 << 10 { return true }
+        if copied.turn != member.loop.turns { copied = (member.loop.turns, 0) }
+        copied.bytes += bytes
+        return copied.bytes <= 1 << 20
+    }
+
+    func remove(_ tag: UInt64) {
+        streams[Int(tag)] = nil
+        freeTags.append(tag)
+    }
+
+    /// Called when users, roles or authentication itself have changed, so that nobody receives events that they may no longer read.
+    func checkPermissions() {
+        guard member.state.auth.isEnabled else { return }
+        for tag in streams.indices { streams[tag]?.checkPermissions() }
+    }
+
+    package func deliver(_ delivery: WatchDelivery) -> Bool {
+        guard let stream = streams[Int(delivery.stream)] else { return true }
+        guard let start = times.begin(), case .events(let block, _) = delivery.content else { return stream.deliver(delivery) }
+        defer {
+            let (seconds, weight) = times.end(start)
+            let families = member.families?.debugging
+            families?.serverWatchEventsSeconds.observe(seconds, weight: weight)
+            families?.serverWatchSecondsPerEvent.observe(seconds / Double(max(1, block.count)), weight: weight)
+        }
+        return stream.deliver(delivery)
+    }
+
+    /// Times `body` without sampling. Only for infrequent operations.
+    func measured<Result>(_ family: KeyPath<DebuggingFamilies, Histogram>, _ body: () -> Result) -> Result {
+        let start = Linux.Clock.monotonic()
+        defer { member.families?.debugging[keyPath: family].observe(nanoseconds: Linux.Clock.monotonic() - start) }
+        return body()
+    }
+}
+
+final class WatchStream: ServiceStream {
+    private let service: WatchService
+    private let member: ReplicaServer
+    private let caller: Caller
+    private let outlet: any StreamOutlet
+    private var number: WatchHub.StreamNumber
+    private var tag: UInt64 = 0
+    private var queued = 0
+    private var isOver = false
+    /// While a backlog exists, all messages go through it to preserve their order.
+    private var backlog: WatchBacklog?
+    private let pieceBytes: Int
+    private var progressTimer: TimerID?
+    /// The user of this stream, once authenticated. The token may expire, but the permission to read stays.
+    private var user: Bytes?
+
+    init(_ service: WatchService, _ caller: Caller, _ outlet: any StreamOutlet) {
+        self.service = service
+        member = service.member
+        self.caller = caller
+        self.outlet = outlet
+        pieceBytes = outlet.pieceBytes
+        number = 0
+        tag = service.add(self)
+        number = member.hub.open(tag: tag)
+        scheduleProgress()
+    }
+
+    // MARK: Requests
+
+    func message(_ message: RawSpan) {
+        guard !isOver else { return }
+        guard backlog?.bytes ?? 0 < 16 * WatchService.queueBytesMax else {
+            return end(GRPCStatus(.resourceExhausted, "covey: watch stream keeps sending requests without reading responses"))
+        }
+        let request: WatchRequest
+        do { request = try WatchRequest(decoding: message) } catch {
+            return end(EtcdError.undecodableRequest("\(error)"))
+        }
+        switch request.requestUnion {
+        case .createRequest(let create): self.create(create)
+        case .cancelRequest(let cancel):
+            if member.hub.cancel(cancel.watchId, on: number) {
+                answer {
+                    $0.watchId = cancel.watchId; $0.canceled = true
+                }
+            }
+        case .progressRequest: member.hub.progressRequest(number, member.state.kv, service)
+        case nil: break
+        }
+    }
+
+    private func create(_ create: WatchCreateRequest) {
+        let key = create.key.isEmpty ? [0] : create.key
+        do throws(GRPCStatus) {
+            try authorise(key: key, rangeEnd: create.rangeEnd)
+        } catch { return refuse("\(error)") }
+        do throws(WatchError) {
+            let id = try member.hub.create(WatcherRequest(create), on: number, member.state.kv)
+            answer {
+                $0.watchId = id; $0.created = true
+            }
+            if member.hub.hasLagging { member.loop.turnAgain() }
+        } catch {
+            switch error {
+            case .duplicateID: refuse(WatchCancelReason.duplicateID)
+            case .emptyRange: refuse(WatchCancelReason.emptyRange)
+            case .negativeStart: refuse(WatchCancelReason.compacted)
+            }
+        }
+    }
+
+    private func authorise(key: Bytes, rangeEnd: Bytes) throws(GRPCStatus) {
+        let auth = member.state.auth
+        guard auth.isEnabled, !caller.isInternal else { return }
+        let identity =
+            if let user { Identity(user: user, authRevision: auth.revision) } else { try member.state.identify(caller) }
+        // A signed token may be outdated, which the name alone would no longer show.
+        try auth.checkUser(identity)
+        user = identity.user
+        try auth.check(identity, .read, key: key, rangeEnd: rangeEnd)
+    }
+
+    func checkPermissions() {
+        guard !isOver else { return }
+        for watch in member.hub.ranges(number) {
+            do throws(GRPCStatus) { try authorise(key: watch.key, rangeEnd: watch.end) } catch {
+                _ = member.hub.cancel(watch.id, on: number)
+                answer {
+                    $0.watchId = watch.id
+                    $0.canceled = true
+                    $0.cancelReason = "\(error)"
+                }
+            }
+        }
+    }
+
+    private func refuse(_ reason: String) {
+        answer {
+            $0.watchId = -1
+            $0.created = true
+            $0.canceled = true
+            $0.cancelReason = reason
+        }
+    }
+
+    private func answer(_ fill: (inout WatchResponse) -> Void) {
+        var response = WatchResponse()
+        response.header = member.state.responseHeader
+        fill(&response)
+        send(response)
+    }
+
+    private func send(_ response: WatchResponse) {
+        if let backlog { return backlog.add(response.encoded(), .none) }
+        queued = service.measured(\.serverWatchControlSeconds) { outlet.send { response.append(to: &$0) } ?? 0 }
+    }
+
+    // MARK: Deliveries
+
+    func deliver(_ delivery: WatchDelivery) -> Bool {
+        guard !isOver else { return true }
+        guard backlog == nil ? queued < WatchService.queueBytesMax : backlogHasRoom(for: delivery) else {
+            // The queue may have emptied in the meantime.
+            outlet.notifyWritable()
+            return false
+        }
+        switch delivery.content {
+        case .progress where backlog != nil: postpone(delivery, .none)
+        case .progress: send(delivery, [], 0..<0, isFragment: false)
+        case .compacted(let revision):
+            var response = WatchResponse()
+            response.header = member.state.responseHeaderWithoutRevision
+            response.watchId = delivery.watchID
+            response.canceled = true
+            response.compactRevision = revision
+            send(response)
+        case .stored(let events): postpone(delivery, .stored(events))
+        case .events(let block, let cuts):
+            let bytes = block.bytes
+            guard backlog == nil, bytes.count <= pieceBytes, service.mayCopy(bytes.count) else {
+                postpone(delivery, .encoded(block, ends: cuts + [bytes.count]))
+                break
+            }
+            var start = 0
+            for cut in cuts {
+                send(delivery, bytes, start..<cut, isFragment: true)
+                start = cut
+            }
+            send(delivery, bytes, start..<bytes.count, isFragment: false)
+        }
+        return true
+    }
+
+    /// Events are encoded once for all watchers. Only the small head in front of them differs.
+    private func send(_ delivery: WatchDelivery, _ events: Bytes, _ part: Range<Int>, isFragment: Bool) {
+        let (revision, id) = (delivery.revision, delivery.watchID)
+        queued =
+            outlet.send { output in
+                appendHead(revision, id, isFragment: isFragment, to: &output)
+                output.append(events.rawSpan.extracting(part))
+            } ?? 0
+    }
+
+    private func appendHead(_ revision: Int64, _ watchID: Int64, isFragment: Bool, to output: inout Bytes) {
+        member.state.appendHeader(revision: revision, to: &output)
+        if watchID != 0 { output.appendWire(2, watchID) }
+        if isFragment { WatchStream.markFragment(&output) }
+    }
+
+    static func markFragment(_ output: inout Bytes) { output.appendWire(7, UInt64(1)) }
+
+    private func backlogHasRoom(for delivery: WatchDelivery) -> Bool {
+        guard let backlog else { return true }
+        if case .events(let block, _) = delivery.content, backlog.endsWith(block) { return true }
+        return backlog.bytes < WatchService.queueBytesMax
+    }
+
+    private func postpone(_ delivery: WatchDelivery, _ events: WatchBacklog.Events) {
+        if backlog == nil {
+            backlog = WatchBacklog(service.longReads, outlet) { [weak self] failure in
+                guard let self else { return }
+                backlog = nil
+                if let failure { return end(failure) }
+                queued = outlet.queuedBytes
+                // There may be watchers that were refused meanwhile.
+                outlet.notifyWritable()
+            }
+        }
+        var head = Bytes()
+        appendHead(delivery.revision, delivery.watchID, isFragment: false, to: &head)
+        backlog?.add(head, events)
+    }
+
+    func writable() {
+        guard !isOver else { return }
+        if let backlog { return backlog.resume() }
+        queued = 0
+        if member.hub.isBlocked(number) {
+            member.hub.resume(number)
+            member.loop.turnAgain()
+        }
+    }
+
+    // MARK: Progress and the end
+
+    private func scheduleProgress() {
+        var random = SystemRandomNumberGenerator()
+        let interval = member.settings.progressInterval
+        let delay = interval + UInt64.random(in: 0...(interval / 10), using: &random)
+        progressTimer = member.loop.schedule(after: delay) { [weak self] in
+            guard let self, !isOver else { return }
+            service.measured(\.serverWatchProgressSeconds) {
+                member.hub.progressTick(number, member.state.kv, service)
+            }
+            scheduleProgress()
+        }
+    }
+
+    /// The client may send no more requests, but events continue.
+    func halfClosed() {}
+
+    func cancelled() {
+        guard !isOver else { return }
+        isOver = true
+        backlog.take()?.cancel()
+        if let progressTimer { member.loop.cancel(progressTimer) }
+        member.hub.close(number)
+        service.remove(tag)
+    }
+
+    private func end(_ status: GRPCStatus) {
+        cancelled()
+        outlet.finish(status)
+    }
+}

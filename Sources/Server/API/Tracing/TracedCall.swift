@@ -1,0 +1,68 @@
+// A traced unary call. Its span has a child for the operation, whose children are the phases that the response waited for. For a write
+// these are queueing, the local WAL sync, the quorum and applying; for a read, the ReadIndex round.
+
+import GRPC
+import Linux
+import Primitives
+import Replica
+
+final class TracedCall: ToldCall {
+    let reply: Reply
+    private let tracer: Tracer
+    private unowned let member: ReplicaServer
+    private var span: TraceSpan
+    private var work: TraceSpan?
+    private let asksOthers: Bool
+
+    init(_ tracer: Tracer, _ member: ReplicaServer, _ span: TraceSpan, _ work: TracedWork?, _ reply: Reply) {
+        self.tracer = tracer
+        self.member = member
+        self.span = span
+        asksOthers = work?.asksOthers ?? false
+        if let work {
+            self.work = tracer.part(work.name, of: span, from: span.start)
+            self.work?.attributes = work.attributes
+        }
+        self.reply = reply
+    }
+
+    private func note(_ name: String, _ start: UInt64, _ end: UInt64) {
+        guard end > start else { return }
+        tracer.finish(tracer.part(name, of: work ?? span, from: start, to: end))
+    }
+
+    func reading() { if asksOthers, !member.readsAtOnce { note("agreement", span.start, Linux.Clock.monotonic()) } }
+
+    func applied(hasChanges: Bool) {
+        let now = Linux.Clock.monotonic()
+        let committed = max(member.loop.now, span.start, member.lastSync.ended)
+        if let disk = member.written(since: span.start) {
+            note("queue", span.start, disk.begin)
+            note("log", disk.begin, disk.end)
+            note("majority", disk.end, committed)
+        } else {
+            note("majority", span.start, committed)
+        }
+        note("apply", committed, now)
+    }
+
+    func end(answerBytes: Int, _ failure: GRPCStatus?) {
+        let now = Linux.Clock.monotonic()
+        if var work {
+            work.end = now
+            work.failure = failure?.message
+            tracer.finish(work)
+        }
+        span.end = now
+        span.note(failure ?? .ok)
+        tracer.finish(span)
+    }
+}
+
+extension TraceSpan {
+    /// Records the call's final status.
+    mutating func note(_ status: GRPCStatus) {
+        attributes.append(("rpc.response.status_code", .text(status.codeInTraces)))
+        if status.isFaultOfServer { failure = status.message }
+    }
+}

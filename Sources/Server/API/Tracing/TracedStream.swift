@@ -1,0 +1,49 @@
+// A traced streaming call, from its first message to its end. Each request on the stream gets a child span.
+
+import GRPC
+import Linux
+import Primitives
+import Transport
+
+package final class TracedStream: StreamHandler, ServiceStream {
+    private let stream: any ServiceStream
+    private let method: String
+    private let tracer: Tracer
+    private var span: TraceSpan
+    private var status = GRPCStatus.ok
+
+    init(_ stream: any ServiceStream, _ method: String, _ tracer: Tracer, _ span: TraceSpan) {
+        self.stream = stream
+        self.method = method
+        self.tracer = tracer
+        self.span = span
+    }
+
+    deinit {
+        span.end = Linux.Clock.monotonic()
+        span.note(status)
+        tracer.finish(span)
+    }
+
+    /// Records the status with which the server ended the stream.
+    package func ended(_ status: GRPCStatus) { self.status = status }
+
+    package func message(_ message: RawSpan) {
+        let start = Linux.Clock.monotonic()
+        let work = TracedWork(method, message)
+        stream.message(message)
+        guard let work else { return }
+        var part = tracer.part(work.name, of: span, from: start, to: Linux.Clock.monotonic())
+        part.attributes = work.attributes
+        tracer.finish(part)
+    }
+
+    package func halfClosed() { stream.halfClosed() }
+
+    package func cancelled() {
+        status = GRPCStatus(.cancelled)
+        stream.cancelled()
+    }
+
+    package func writable() { stream.writable() }
+}

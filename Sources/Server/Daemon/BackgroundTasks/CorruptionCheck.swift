@@ -1,0 +1,285 @@
+// Checks whether the members hold the same data, by comparing hashes of their stores on three occasions:
+//
+//     before this member serves      at its current revision                        --experimental-initial-corrupt-check
+//     from time to time, the leader  at its current revision                        --corrupt-check-time
+//     from time to time, the leader  at the last compactions, by remembered hashes  --feature-gates=CompactHashCheck=true
+//
+// The last check is cheap, because every member computed the hash when it compacted. A mismatch found at run time raises the CORRUPT alarm,
+// because an inconsistent cluster must not keep running silently. In every check the majority decides which member is corrupt
+// (`CompactionHashRule`); no single member is the reference.
+
+import API
+import GRPC
+import JSON
+import MVCC
+import Primitives
+import Protobuf
+import RaftTransport
+import Replica
+import StateMachine
+import Telemetry
+
+package final class CorruptionCheck {
+    struct Hash: Equatable {
+        var hash: UInt32
+        /// The current revision of the member that answered, not the one that was hashed.
+        var revision: Int64
+        var compactRevision: Int64
+    }
+
+    private enum Occasion { case stores, compactions }
+
+    /// Log messages that are written as warnings.
+    static let mismatch = "Detected compaction hash mismatch"
+    static let skipped = "Skipped peer's hash"
+    static let undecided = "members have different data and no majority agrees yet; waiting for the other members"
+    static let unchecked = "initial corruption check cannot compare with a majority yet; it continues in the background"
+    private static let inconsistent = "found data inconsistency with peers"
+
+    private unowned let member: ReplicaServer
+    private unowned let maintenance: MaintenanceService
+    private let report: (String, [(String, String)]) -> Void
+    private var underWay: Set<Occasion> = []
+    /// The last compaction at which all members had the same hash. Older ones need no check.
+    private var checkedRevision: Int64 = 0
+    private var initialRetries = 0
+    private var servesUnchecked = false
+    private var hasSeenMismatch = false
+
+    init(_ member: ReplicaServer, _ maintenance: MaintenanceService, report: @escaping (String, [(String, String)]) -> Void) {
+        self.member = member
+        self.maintenance = maintenance
+        self.report = report
+    }
+
+    package func compareStores(every interval: UInt64) { schedule(interval, .stores) }
+    package func compareCompactions(every interval: UInt64) { schedule(interval, .compactions) }
+
+    private func schedule(_ interval: UInt64, _ occasion: Occasion) {
+        member.loop.schedule(after: interval) { [weak self] in
+            guard let self, !member.isStopped else { return }
+            if member.isLeader, underWay.insert(occasion).inserted {
+                switch occasion {
+                case .stores: look()
+                case .compactions: lookAtCompactions()
+                }
+            }
+            schedule(interval, occasion)
+        }
+    }
+
+    private func end(_ occasion: Occasion) { underWay.remove(occasion) }
+
+    // MARK: Before serving
+
+    /// Calls `done` with nil when the member may serve, and with a reason when it must stop. If too few members can be compared at
+    /// first, the member serves and the check continues, so `done` may be called again.
+    package func initial(_ done: @escaping (String?) -> Void) {
+        report("starting initial corruption check", [("timeout", "7s")])
+        attemptInitial(done)
+    }
+
+    private func attemptInitial(_ done: @escaping (String?) -> Void) {
+        guard !member.isStopped else { return }
+        maintenance.hash(0) { [self] own in
+            // A compaction or a snapshot has interrupted the hashing.
+            guard case .success(let own) = own else { return retryInitial(done) }
+            ask(at: own.revision) { [self] answers in
+                let rule = rule(own, answers)
+                reportFirstMismatch(rule, at: own.revision)
+                switch rule.verdict {
+                case .corrupt(let members) where members.contains(member.identity.member): done(Self.inconsistent)
+                case .undecided where rule.skipped.isEmpty: done(Self.inconsistent)
+                case _ where !rule.hasMajority:
+                    // A member must be able to serve local calls without a quorum, unless a mismatch has been seen.
+                    if !hasSeenMismatch, !servesUnchecked {
+                        servesUnchecked = true
+                        report(Self.unchecked, rule.skipped.map { ("\($0.member)", $0.reason) })
+                        done(nil)
+                    }
+                    retryInitial(done)
+                default:
+                    report("initial corruption checking passed; no corruption", [])
+                    done(nil)
+                }
+            }
+        }
+    }
+
+    /// Hashing reads the whole store, so the attempts get rarer. They wait for a leader, and come sooner when another member connects.
+    private func retryInitial(_ done: @escaping (String?) -> Void) {
+        func connected() -> Int { others.count { member.transport?.activeSince($0.id) != nil } }
+        let (before, due) = (connected(), member.loop.now + member.settings.heartbeat << UInt64(min(initialRetries, 13)))
+        initialRetries += 1
+        func poll() {
+            member.loop.schedule(after: member.settings.heartbeat) { [weak self] in
+                guard let self, !member.isStopped else { return }
+                if member.hasLeader, member.loop.now >= due || connected() > before { attemptInitial(done) } else { poll() }
+            }
+        }
+        poll()
+    }
+
+    private func reportFirstMismatch(_ rule: CompactionHashRule, at revision: Int64) {
+        guard rule.holders.count > 1, !hasSeenMismatch else { return }
+        hasSeenMismatch = true
+        for id in rule.holders.dropFirst().flatMap(\.members) {
+            report("found different hash values from remote peer", [("remote-peer-id", "\(id)"), ("revision", "\(revision)")])
+        }
+        if !rule.hasMajority, !rule.skipped.isEmpty { report(Self.undecided, rule.skipped.map { ("\($0.member)", $0.reason) }) }
+    }
+
+    private func rule(_ own: StoreHash, _ answers: [Answered]) -> CompactionHashRule {
+        CompactionHashRule(leader: member.identity.member, own, answers.map { ($0.id, $0.answer.forRule) })
+    }
+
+    // MARK: While leading, at the current revision
+
+    private func look() {
+        member.linearizable { [self] failure in
+            guard failure == nil else { return end(.stores) }
+            maintenance.hash(0) { [self] own in
+                guard case .success(let own) = own else { return end(.stores) }
+                let revision = member.state.kv.currentRevision
+                ask(at: own.revision) { answers in
+                    self.member.linearizable { failure in
+                        if failure == nil { self.compare(own, revision, answers) }
+                        self.end(.stores)
+                    }
+                }
+            }
+        }
+    }
+
+    private func compare(_ own: StoreHash, _ revision: Int64, _ answers: [Answered]) {
+        // This is read after the others have answered, so an intact member cannot be ahead of it.
+        let latest = max(revision, member.state.kv.currentRevision)
+        for (id, answer) in answers {
+            guard case .success(let answer) = answer else { continue }
+            let reason: String
+            if answer.revision > latest {
+                reason = "revision from the future"
+            } else if answer.compactRevision > member.state.kv.compactedRevision {
+                reason = "compacted beyond the leader"
+            } else {
+                continue
+            }
+            accuse(id, at: own.revision, reason)
+        }
+        switch rule(own, answers).verdict {
+        case .alike, .partly: break
+        case .corrupt(let members): for id in members { accuse(id, at: own.revision, "different hash") }
+        case .undecided: accuse(.none, at: own.revision, "no hash has a majority")
+        }
+    }
+
+    // MARK: While leading, at the last compactions
+
+    private func lookAtCompactions() {
+        report("starting compact hash check", [("local-member-id", "\(member.identity.member)"), ("timeout", "7s")])
+        let hashes = member.state.kv.rememberedHashes.filter { $0.revision > checkedRevision }.sorted { $0.revision > $1.revision }
+        compareNext(hashes[...], asked: 0)
+    }
+
+    /// Starts with the newest compaction. If all members agree on that one, they agree on all earlier ones.
+    private func compareNext(_ hashes: ArraySlice<StoreHash>, asked: Int) {
+        func finish(_ asked: Int) {
+            report("finished compaction hash check", [("number-of-hashes-checked", "\(asked)")])
+            end(.compactions)
+        }
+        guard let own = hashes.first, !others.isEmpty else { return finish(asked) }
+        ask(at: own.revision) { [self] answers in
+            // A member that no longer leads leaves this to the next leader.
+            guard member.isLeader, !member.isStopped else { return end(.compactions) }
+            if judge(own, answers) { finish(asked + 1) } else { compareNext(hashes.dropFirst(), asked: asked + 1) }
+        }
+    }
+
+    /// False when older compactions should be checked as well.
+    private func judge(_ own: StoreHash, _ answers: [Answered]) -> Bool {
+        let rule = rule(own, answers)
+        let revisions = [("revision", "\(own.revision)"), ("compactRevision", "\(own.compactRevision)")]
+        for (id, reason) in rule.skipped {
+            report(
+                CorruptionCheck.skipped,
+                [("number-of-peers", "\(answers.count)"), ("peer-id", "\(id)"), ("reason", reason)] + revisions)
+        }
+        let compared = ("number-of-peers-checked", "\(rule.compared)")
+        switch rule.verdict {
+        case .alike:
+            report("successfully checked hash on whole cluster", [compared] + revisions)
+            checkedRevision = max(checkedRevision, own.revision)
+        case .partly:
+            report("successfully checked hash in part of the cluster", [compared] + revisions)
+            return false
+        case .corrupt(let members):
+            reportMismatch(rule, revisions)
+            for id in members { accuse(id, at: own.revision, "different hash of a compaction") }
+        case .undecided:
+            reportMismatch(rule, revisions)
+            accuse(.none, at: own.revision, "no compaction hash has a majority")
+        }
+        return true
+    }
+
+    private func reportMismatch(_ rule: CompactionHashRule, _ revisions: [(String, String)]) {
+        let hashes = rule.holders.map { "\($0.hash): \($0.members.map(\.description).joined(separator: " "))" }
+        report(CorruptionCheck.mismatch, [("hashes", hashes.joined(separator: ", "))] + revisions)
+    }
+
+    // MARK: The alarm
+
+    /// `.none` means that some member has wrong data, but nobody knows which one.
+    private func accuse(_ id: MemberID, at revision: Int64, _ reason: String) {
+        member.journal(.warn, .hashMismatch, [("remote-peer-id", "\(id)"), ("revision", "\(revision)"), ("reason", reason)])
+        guard !member.state.alarms.list(.corrupt).contains(where: { $0.member == id.rawValue }) else { return }
+        var request = AlarmRequest()
+        request.action = .activate
+        request.memberID = id.rawValue
+        request.alarm = .corrupt
+        member.propose(request, identity: member.rootIdentity, .nobody)
+    }
+
+    // MARK: Fetching hashes
+
+    typealias Answered = (id: MemberID, answer: Result<Hash, PeerFailure>)
+
+    private var others: [MemberRecord] { member.state.membership.members.filter { $0.id != member.identity.member } }
+
+    /// Fetches the other members' hashes at a revision. Each result is a hash or an error.
+    private func ask(at revision: Int64, _ done: @escaping ([Answered]) -> Void) {
+        let others = others
+        guard let transport = member.transport, !others.isEmpty else { return done([]) }
+        var answers: [Answered] = []
+        for other in others {
+            let request = PeerRequest(
+                other.peerURLs, "/members/hashkv", body: Bytes("{\"revision\":\(revision)}".utf8),
+                contentType: "application/json", cluster: member.identity.cluster, timeout: 7_000_000_000)
+            transport.fetch(request) { result in
+                answers.append((other.id, result.flatMap { CorruptionCheck.hash(in: $0) }))
+                if answers.count == others.count { done(answers) }
+            }
+        }
+    }
+
+    static func hash(in response: PeerResponse) -> Result<Hash, PeerFailure> {
+        guard response.status == 200 else { return .failure(PeerFailure(description: response.text)) }
+        guard let object = try? JSONValue(parsing: response.body) else {
+            return .failure(PeerFailure(description: "the response is not JSON"))
+        }
+        return .success(
+            Hash(
+                hash: UInt32(truncatingIfNeeded: object["hash"]?.int64 ?? 0),
+                revision: object["header"]?["revision"]?.int64 ?? 0,
+                compactRevision: object["compact_revision"]?.int64 ?? 0))
+    }
+}
+
+extension Result<CorruptionCheck.Hash, PeerFailure> {
+    fileprivate var forRule: CompactionHashRule.Answer {
+        switch self {
+        case .success(let hash): .hash(hash.hash, compactRevision: hash.compactRevision)
+        case .failure(let failure): .none(reason: failure.description)
+        }
+    }
+}

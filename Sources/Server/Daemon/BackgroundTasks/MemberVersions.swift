@@ -1,0 +1,49 @@
+// Fetches every member's version with GET /version on its peer URLs. The version of an unreachable member is nil.
+
+import Compatibility
+import JSON
+import RaftTransport
+import Replica
+import StateMachine
+
+package final class MemberVersions {
+    private static let timeout: UInt64 = 5_000_000_000
+
+    private unowned let member: ReplicaServer
+    /// Logs members that cannot be reached.
+    private let report: (String, [(String, String)]) -> Void
+
+    package init(_ member: ReplicaServer, report: @escaping (String, [(String, String)]) -> Void) {
+        self.member = member
+        self.report = report
+    }
+
+    /// The versions of all members including this one, in no particular order.
+    package func ask(_ done: @escaping ([ClusterVersion?]) -> Void) {
+        let members = member.state.membership.members
+        var versions: [ClusterVersion?] = []
+        func answered(_ version: ClusterVersion?) {
+            versions.append(version)
+            if versions.count == members.count { done(versions) }
+        }
+        for other in members {
+            guard other.id != member.identity.member, let transport = member.transport else {
+                answered(member.level.release)
+                continue
+            }
+            transport.fetch(PeerRequest(other.peerURLs, "/version", timeout: MemberVersions.timeout)) { [report] result in
+                if case .failure(let failure) = result {
+                    report("failed to reach the peer URL", [("remote-member-id", "\(other.id)"), ("error", "\(failure)")])
+                }
+                // A failed request has already been reported.
+                answered((try? result.get()).flatMap { MemberVersions.version("etcdserver", in: $0) })
+            }
+        }
+    }
+
+    /// `etcdserver` or `etcdcluster` of a response.
+    static func version(_ name: String, in response: PeerResponse) -> ClusterVersion? {
+        guard response.status == 200, let object = try? JSONValue(parsing: response.body) else { return nil }
+        return object[name]?.string.flatMap { ClusterVersion($0) }
+    }
+}

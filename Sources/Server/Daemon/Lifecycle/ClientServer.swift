@@ -1,0 +1,35 @@
+// Creates the server for client connections, with the configured limits and I/O threads. Peers and metrics have their own servers, on the
+// main thread.
+
+import API
+import Linux
+import Replica
+import Transport
+
+extension GRPCServer {
+    /// `report` is called if the additional I/O threads cannot be started.
+    convenience init(forClients configuration: ServerConfiguration, _ loop: EventLoop, report: (String) -> Void) {
+        self.init(loop: loop, router: GRPCRouter(), limits: Limits(configuration))
+        let loops = LoopCount.chosen(configuration.loops, processors: ProcessControl.processorCount)
+        do throws(SystemError) { try addLoops(loops - 1, takeNew: configuration.loops > 0) } catch {
+            report("failed to start I/O threads; serving clients on the main thread only: \(error)")
+        }
+    }
+}
+
+extension GRPCServer.Limits {
+    fileprivate init(_ configuration: ServerConfiguration) {
+        self.init()
+        // The length of a gRPC message has only four bytes.
+        messageBytesMax = min(Int(clamping: configuration.requestBytesMax), Int(UInt32.max)) + 524_288
+        // The same size in JSON: a third more for base64, and the rest for names, quotes and spaces.
+        bodyBytesMax = 2 * messageBytesMax
+        maxConcurrentStreams = configuration.concurrentStreamsMax
+        metadataRead = Caller.metadataRead + (configuration.traces == nil ? [] : [Tracer.header])
+        pingIntervalMin = UInt64(max(0, configuration.keepAlive.minimumInterval))
+        if configuration.keepAlive.interval > 0 { keepaliveInterval = UInt64(configuration.keepAlive.interval) }
+        if configuration.keepAlive.timeout > 0 { keepaliveTimeout = UInt64(configuration.keepAlive.timeout) }
+        // A live client keeps reading its socket, however slow the application is.
+        writeTimeout = 300_000_000_000
+    }
+}

@@ -1,0 +1,47 @@
+// Derives the member's settings from the server's configuration.
+
+import CLI
+import Compatibility
+import Primitives
+import Replica
+import StateMachine
+
+extension ServerConfiguration {
+    /// `joinedAt`: the version of the cluster that the member has joined with this start.
+    func memberSettings(joinedAt version: ClusterVersion?) -> ReplicaServer.Settings {
+        var settings = ReplicaServer.Settings()
+        settings.name = name
+        settings.dataDirectory = dataDirectory
+        settings.snapshotCount = max(1, snapshotCount)
+        settings.catchUpEntries = snapshotCatchupEntries
+        settings.quotaBytes = quotaBytes.map { Int($0) }
+        settings.maxRequestBytes = Int(clamping: requestBytesMax)
+        settings.maxTxnOperations = Int(clamping: transactionOperationsMax)
+        settings.electionTimeout = electionMilliseconds * 1_000_000
+        settings.heartbeat = heartbeatMilliseconds * 1_000_000
+        if batchInterval > 0 { settings.batchInterval = UInt64(batchInterval) }
+        if batchLimit > 0 { settings.batchLimit = Int(batchLimit) }
+        if watchProgressInterval > 0 { settings.progressInterval = UInt64(watchProgressInterval) }
+        settings.slowRequest = UInt64(max(0, warningUnaryRequestDuration))
+        settings.slowApply = UInt64(max(0, warningApplyDuration))
+        settings.preVote = preVote
+        settings.strictReconfiguration = strictReconfigCheck
+        settings.advancesFirstElection = initialElectionTickAdvance
+        settings.leaseCheckpoints = gates["LeaseCheckpoint"]
+        settings.level = level
+        settings.joinedAt = version
+        settings.promiseFile = promiseFile
+        return settings
+    }
+
+    /// The member to which the data directory must belong.
+    var dataOwner: DataOwner {
+        var owner = DataOwner()
+        owner.directory = dataDirectory
+        owner.name = name
+        owner.peerURLs = advertisePeerURLs.map(\.description)
+        owner.member = expectedMember
+        owner.cluster = expectedCluster
+        return owner
+    }
+}

@@ -1,0 +1,692 @@
+// A server between start and stop. The loop's thread owns it.
+//
+// Order of start: bind the listeners (so that a taken port is reported at once), open the data directory and replay the log,
+// connect to peers, publish the member's name. Clients are served only when that has been applied. Order of stop: hand over the
+// leadership, close the listeners, finish the calls, write log and store.
+
+import API
+import CLI
+import Compatibility
+import Crypto
+import Formats
+import GRPC
+import Glibc
+import HTTP1
+import HTTPAPI
+import LMDB
+import Linux
+import Primitives
+import Raft
+import RaftTransport
+import Replica
+import StateMachine
+import TLS
+import Telemetry
+import Transport
+import WAL
+
+final class RunningServer {
+    let configuration: ServerConfiguration
+    let loop: EventLoop
+    let logger: Logger
+    private let arguments: [String]
+    private let takeOver: DataTakeOver
+    private var signals: SignalWatch?
+    private var tls: ServerTLS?
+    private var directory: BootDirectory?
+    private var signer: (any TokenSigner)?
+    private var probe: PeerTransport?
+    private let nobody = NobodyAtHome()
+    private var joining: Joining?
+    private(set) lazy var storeCare = StoreCare(loop, logger)
+    private var joinedMembers: [MemberRecord] = []
+    private var joinedVersion: ClusterVersion?
+    private var discovery: Task<Void, Never>?
+    private var member: ReplicaServer?
+    private var accessLog: AccessLog?
+    private var tracer: Tracer?
+    private var transport: PeerTransport?
+    private var api: ClientAPI?
+    private var peerEndpoints: PeerEndpoints?
+    private var http: HTTPService?
+    private let operators = OperatorPages()
+    private var server: GRPCServer?
+    private var httpServer: GRPCServer?
+    private var metricsServer: GRPCServer?
+    private var feed: MetricsFeed?
+    private var report: ServiceReport?
+    private var clientListeners: [Listener] = []
+    private var otherListeners: [Listener] = []
+    private var duties: [AnyObject] = []
+    private var isStopping = false
+    private var isServing = false
+    private lazy var dialAddress = DialAddress.choose(configuration, logger)
+    private(set) var exitCode: Int32 = 0
+    private(set) var endedBySignal: Int32?
+
+    init(
+        _ configuration: ServerConfiguration, _ loop: EventLoop, _ logger: Logger, arguments: [String], takeOver: @escaping DataTakeOver
+    ) {
+        self.configuration = configuration
+        self.loop = loop
+        self.logger = logger
+        self.arguments = arguments
+        self.takeOver = takeOver
+    }
+
+    private func log(_ message: String, _ fields: [(String, String)], level: LogLevel? = nil) {
+        let level = level ?? (Self.worrying.contains(message) ? .warn : .info)
+        logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
+    }
+
+    private func journal(_ level: LogLevel, _ message: JournalMessage, _ fields: [(String, String)]) {
+        logger.log(level, message, list: fields.map { ($0.0, .text($0.1)) })
+    }
+
+    /// Messages that are logged as warnings although their components report them without a severity.
+    private static let worrying: Set = [
+        CorruptionCheck.mismatch, CorruptionCheck.skipped,
+        CorruptionCheck.undecided, CorruptionCheck.unchecked, "found different hash values from remote peer",
+        "failed auto compaction", "apply request took too long", "failed to reach the peer URL",
+        "rejected connection on client endpoint", "rejected connection on peer endpoint",
+    ]
+
+    /// Transport messages that are informational. All others are warnings.
+    private static let expected: Set = [
+        "receiving database snapshot", "established TCP streaming connection with remote peer",
+    ]
+
+    /// Refuses to start because of a problem that a restart cannot solve.
+    private func refuse(forGood reason: String, _ what: String) -> Bool {
+        logger.error("\(what)", ["error": .text(reason)])
+        return refuse(forGood: reason)
+    }
+
+    private func refuse(forGood reason: String, _ what: JournalMessage) -> Bool {
+        journal(.error, what, [("error", reason)])
+        return refuse(forGood: reason)
+    }
+
+    private func refuse(forGood reason: String) -> Bool {
+        _ = refuse(reason)
+        exitCode = ExitCode.configuration
+        return false
+    }
+
+    private func refuse(_ reason: String) -> Bool {
+        let reason = FullDisk.explain(SystemWords.asGo(reason), configuration)
+        // Always uses etcd's messages, because scripts wait for them. The error field has the cause.
+        logger.warn("failed to start etcd", ["error": .text(reason)])
+        logger.log(.fatal, .startFailed, list: [("error", .text(reason))])
+        ServiceReport.failed(reason)
+        exitCode = 1
+        return false
+    }
+
+    private func fail(_ reason: String, exitCode code: Int32 = 1) {
+        let reason = FullDisk.explain(reason, configuration)
+        logger.log(.error, .fatalFailure, list: [("error", .text(reason))])
+        ServiceReport.failed(reason)
+        exitCode = code
+        shutDown()
+    }
+
+    // MARK: Start
+
+    func start() -> Bool {
+        // This comes before any listener, because it decides how many connections can be accepted.
+        DescriptorLimit.raise()
+        do throws(SystemError) {
+            // This comes before any thread is created, because threads inherit the blocked signals.
+            signals = try SignalWatch(loop) { [weak self] signal in self?.received(signal) }
+        } catch { return refuse("\(error)") }
+        configuration.logStartup(to: logger)
+        do {
+            let logger = logger
+            tls = try ServerTLS(configuration) { text in logger.info("\(text)") }
+            if let options = AuthTokenOptions(configuration.authToken), options.type == "jwt" {
+                do throws(JWTTokens.Failure) { signer = try JWTTokens(options.options) } catch {
+                    logger.error("problem loading JWT options", ["error": .text(SystemWords.asGo("\(error)"))])
+                    return refuse("auth: invalid auth options")
+                }
+            }
+            if let refusal = DataOfEtcd(configuration, configuration.dataOwner, logger).takeOver(by: takeOver) {
+                return refusal.isForGood ? refuse(forGood: refusal.reason, "cannot import the etcd data directory") : refuse(refusal.reason)
+            }
+            var logOptions = LogOptions()
+            logOptions.bypassesCache = configuration.walDirectIO
+            directory = try BootDirectory(
+                configuration.dataDirectory, wal: configuration.walDirectory.isEmpty ? nil : configuration.walDirectory,
+                logOptions: logOptions)
+        } catch let error as ServerTLS.Failure where error.isOfClients {
+            logger.log(.fatal, "listener failed", list: [("error", .text(SystemWords.asGo(error.description)))])
+            ServiceReport.failed(error.description)
+            exitCode = 1
+            return false
+        } catch let error as BootError {
+            if case .directory(.disk(let error)) = error, error.call == "mkdir" {
+                return refuse("cannot access data directory: \(error)")
+            }
+            if case .directory(.newerFormat) = error {
+                return refuse(forGood: "\(error)", "the data directory was written by a newer release")
+            }
+            if case .directory(.writtenByEtcd) = error { return refuse(forGood: "\(error)", "the data directory was written by etcd") }
+            return refuse("\(error)")
+        } catch { return refuse("\(error)") }
+        guard let directory else { return false }
+        if let warning = directory.permissionWarning { logger.warn("\(warning)") }
+        if !configuration.accessLog.output.isEmpty {
+            // If an access log is configured, the server must not serve without it.
+            do throws(SystemError) { accessLog = try AccessLog(configuration.accessLog, loop) } catch {
+                return refuse("cannot open the access log: \(error)")
+            }
+        }
+        do throws(SystemError) { try bindClients(includingMetrics: true) } catch { return refuse(error.inWordsOfEtcd) }
+        guard directory.isNew else {
+            logger.info(
+                "server has been already initialized",
+                ["data-dir": .text(configuration.dataDirectory), "dir-type": "member"])
+            if configuration.discovery.isUsed {
+                logger.warn(
+                    "discovery token ignored since a cluster has already been initialized; valid logs are found",
+                    ["wal-dir": .text(configuration.walDirectory)])
+            }
+            return open()
+        }
+        if !configuration.discovery.isUsed { return firstBoot(directory, configuration) }
+        return discover(directory)
+    }
+
+    /// The directory is empty. Only now do the flags decide about the cluster; at later starts they are ignored.
+    private func firstBoot(_ directory: BootDirectory, _ configuration: ServerConfiguration) -> Bool {
+        var configuration = configuration
+        if !configuration.discovery.srvDomain.isEmpty {
+            do throws(ServiceDiscovery.Failure) {
+                configuration.initialCluster = try ServiceDiscovery(configuration).cluster(discovered)
+            } catch { return refuse("error setting up initial cluster: \(error)") }
+            logger.info("got bootstrap from DNS for etcd-server", ["initial-cluster": .text(configuration.initialCluster)])
+        }
+        let cluster: CLI.InitialCluster
+        do throws(ConfigurationError) {
+            cluster = try configuration.bootstrapCluster { url in
+                // Strip the port from each resolved address.
+                (try? SocketAddress.resolve(host: url.host, port: url.port)).map { addresses in
+                    addresses.map { String($0.description.dropLast("\(url.port)".count + 1)) }.sorted()
+                }
+            }
+        } catch { return refuse(error.description) }
+        let probe = PeerTransport(
+            loop: loop, identity: LogIdentity(member: .none, cluster: ClusterID(0)), settings: transportSettings(),
+            tlsClient: tls?.toPeers, owner: nobody)
+        self.probe = probe
+        let joining = Joining(loop, probe, configuration, cluster) { [weak self] in self?.log($0, $1, level: .warn) }
+        self.joining = joining
+        if configuration.initialClusterState == .new {
+            let new = BootstrapCluster(
+                token: configuration.initialClusterToken,
+                members: cluster.members.map { ($0.name, $0.urls.map(\.description)) }, ownName: configuration.name)
+            guard let own = new.members.firstIndex(where: { $0.name == new.ownName }) else { return refuse("no local name") }
+            let level = configuration.level ?? .usual
+            joining.checkNew(own: new.ids[own]) { [weak self] failure in
+                self?.created(failure?.description) { () throws(BootError) in try directory.create(new, level: level) }
+            }
+        } else {
+            joining.join { [weak self] result in
+                switch result {
+                case .failure(let failure): self?.created(failure.description) {}
+                case .success(let identity):
+                    self?.created(nil) { () throws(BootError) in try directory.create(joining: identity) }
+                }
+            }
+        }
+        return true
+    }
+
+    /// Learns the members through v3 discovery. This may take until all the others have come.
+    private func discover(_ directory: BootDirectory) -> Bool {
+        var configuration = configuration
+        // The ids of the cluster and its members are derived from the token.
+        configuration.initialClusterToken = configuration.discovery.token
+        let own = BootstrapCluster(
+            token: configuration.initialClusterToken,
+            members: [(configuration.name, configuration.advertisePeerURLs.map(\.description))], ownName: configuration.name)
+        let (logger, mailbox, found) = (logger, loop.mailbox, configuration)
+        let meeting: ClusterDiscovery
+        do throws(ClusterDiscovery.Failure) {
+            meeting = try ClusterDiscovery(
+                found.discovery, member: own.ids[0], name: found.name, urls: found.advertisePeerURLs
+            ) { message, fields, isProblem in
+                logger.log(isProblem ? .warn : .info, message, list: fields.map { ($0.0, .text($0.1)) })
+            }
+        } catch { return refuse("failed to join discovery cluster (\(error))") }
+        let done = LoopBound<(Result<String, ClusterDiscovery.Failure>) -> Void> { [weak self] result in
+            guard let self, !isStopping else { return }
+            discovery = nil
+            var begun = false
+            switch result {
+            case .failure(let failure): begun = refuse("failed to join discovery cluster (\(failure))")
+            case .success(let members):
+                var configuration = found
+                configuration.initialCluster = members
+                begun = firstBoot(directory, configuration)
+            }
+            if !begun { shutDown() }
+        }
+        discovery = Task {
+            let result: Result<String, ClusterDiscovery.Failure>
+            do throws(ClusterDiscovery.Failure) { result = .success(try await meeting.join()) } catch { result = .failure(error) }
+            mailbox.post { done.value(result) }
+        }
+        return true
+    }
+
+    private func discovered(_ finding: ServiceDiscovery.Finding) {
+        log(
+            "get cluster for \(finding.service) SRV",
+            [
+                ("service-scheme", finding.scheme), ("service-name", finding.service), ("server-name", configuration.name),
+                ("discovery-srv", configuration.discovery.srvDomain), ("found-cluster", finding.entries.joined(separator: ",")),
+                ("error", finding.error ?? ""),
+            ], level: finding.error == nil ? .info : .warn)
+    }
+
+    private func created(_ failure: String?, _ create: @escaping () throws(BootError) -> Void) {
+        // Deferred to the next loop iteration, because the probe itself may be the caller.
+        loop.schedule(after: 0) { [weak self] in
+            guard let self, !isStopping else { return }
+            probe?.stop()
+            probe = nil
+            joinedMembers = joining?.members ?? []
+            joinedVersion = joining?.version
+            joining = nil
+            var created = failure.map { refuse($0) } ?? true
+            if created {
+                do throws(BootError) { try create() } catch { created = refuse("\(error)") }
+            }
+            if !created || !open() { shutDown() }
+        }
+    }
+
+    private func open() -> Bool {
+        guard let directory else { return false }
+        let damage: DamageWatch
+        do throws(BootError) {
+            if try mendStore(directory) { return true }
+            damage = try storeCare.watch(directory)
+        } catch { return refuse("\(error)") }
+        let hasher = Bcrypt(cost: configuration.bcryptCost)
+        if signer == nil { logger.warn("simple token is not cryptographically signed") }
+        let settings = configuration.memberSettings(joinedAt: joinedVersion)
+        let configuration = configuration
+        let member: ReplicaServer
+        do throws(BootError) {
+            member = try Boot.open(
+                directory, settings: settings,
+                parts: StateParts(hasher: hasher, signer: signer) { state in
+                    state.serverVersion = (settings.level ?? .newest).version
+                    state.lease.electionTimeout = Nanoseconds(settings.electionTimeout)
+                    state.lease.minimumTTL = Lessor.Settings.minimumTTL(
+                        electionTicks: settings.electionTicks, heartbeat: Nanoseconds(settings.heartbeat))
+                    state.lease.checkpoints = settings.leaseCheckpoints
+                    state.lease.persistCheckpoints = configuration.gates["LeaseCheckpointPersist"]
+                    state.tokenTimeToLive = Nanoseconds(configuration.authTokenTTLSeconds) * .second
+                    state.learnersMax = Int(configuration.learnersMax)
+                    state.remembersCompactionHashes = configuration.gates["CompactHashCheck"]
+                },
+                owner: configuration.dataOwner, forceNewCluster: configuration.forceNewCluster, damage: damage,
+                loop: loop, note: { log($0, [], level: .warn) })
+        } catch .foreign(let reason) {
+            return refuse(forGood: reason, .foreignData)
+        } catch .lost(let reason) { return refuse(forGood: reason, .fenced) } catch {
+            storeCare.restartIfUnexamined(after: error)
+            return refuse("\(error)")
+        }
+        if let loss = member.lossForGood { return refuse(forGood: loss, .fenced) }
+        self.member = member
+        logger.info(
+            "opened the write-ahead log", ["path": .text(member.log.directory), "direct-io": .bool(member.log.bypassesCache)])
+        member.report = { [weak self] in self?.log($0, $1) }
+        member.warn = { [weak self] in self?.log($0, $1, level: .warn) }
+        member.journal = { [weak self] in self?.journal($0, $1, $2) }
+        member.onHalt = { [weak self, unowned member] reason in
+            self?.fail("the member stops: \(reason)", exitCode: member.needsHelp ? ExitCode.configuration : 1)
+        }
+        member.onRemoved = { [weak self] reason in
+            self?.logger.warn("server error", ["error": .text(reason)])
+            self?.journal(.warn, .memberRemoved, [("data-dir", configuration.dataDirectory)])
+            self?.shutDown()
+        }
+        serve(member, hasher)
+        let transport = PeerTransport(
+            loop: loop, identity: member.identity, settings: transportSettings(), tlsServer: tls?.peers,
+            tlsClient: tls?.toPeers, owner: member)
+        self.transport = transport
+        transport.journal = member.journal
+        transport.neighbours = { [weak self] in [self?.server, self?.metricsServer].compactMap { $0 } }
+        for other in joinedMembers { transport.addRemote(other.id, listedAt: other.peerURLs) }
+        // Problems with other members. The transport reports the same one at most every half minute.
+        transport.report = { [weak self] in self?.log($0, $1, level: Self.expected.contains($0) ? .info : .warn) }
+        do throws(SystemError) {
+            for url in configuration.listenPeerURLs {
+                try transport.listen("\(url)")
+                logger.info("serving peer traffic", ["address": .text(url.address)])
+            }
+        } catch { return refuse(error.inWordsOfEtcd) }
+        logger.info(
+            "starting local member",
+            ["local-member-id": .id(member.identity.member), "cluster-id": .id(member.identity.cluster)])
+        member.start(transport)
+        let publication = Publication(
+            member, name: configuration.name, clientURLs: configuration.advertiseClientURLs.map(\.description)
+        ) { [weak self] in self?.published() }
+        duties.append(publication)
+        publication.start()
+        return true
+    }
+
+    /// True when the store must be repaired first. The member is opened afterwards.
+    private func mendStore(_ directory: BootDirectory) throws(BootError) -> Bool {
+        guard
+            try storeCare.mend(
+                directory,
+                transport: { identity, owner in
+                    let transport = PeerTransport(
+                        loop: loop, identity: identity, settings: transportSettings(), tlsServer: tls?.peers, tlsClient: tls?.toPeers,
+                        owner: owner)
+                    probe = transport
+                    return transport
+                },
+                done: { [weak self] (refusal: String?) in
+                    guard let self, !isStopping else { return }
+                    probe?.stop()
+                    probe = nil
+                    if let refusal { _ = refuse(forGood: refusal, "the store is damaged") }
+                    if refusal != nil || !openRepaired() { shutDown() }
+                })
+        else { return false }
+        // The repair may wait for other members indefinitely. Refused clients try another member; queued ones would hang.
+        for listener in clientListeners { listener.stop() }
+        clientListeners = []
+        do throws(SystemError) { for url in configuration.listenPeerURLs { try probe?.listen("\(url)") } } catch {
+            throw .refused(error.inWordsOfEtcd)
+        }
+        return true
+    }
+
+    private func openRepaired() -> Bool {
+        do throws(SystemError) { try bindClients(includingMetrics: false) } catch { return refuse(error.inWordsOfEtcd) }
+        return open()
+    }
+
+    private func transportSettings() -> PeerTransport.Settings {
+        var settings = PeerTransport.Settings()
+        settings.serverVersion = member?.serverVersion ?? "\((configuration.level ?? .usual).release)"
+        settings.peerURLs = configuration.advertisePeerURLs.map(\.description)
+        settings.snapshotDirectory = directory?.snapshotDirectory ?? ""
+        settings.storePath = directory?.storePath
+        settings.storeHasSums = directory?.directory.storeHasSums ?? true
+        settings.electionTimeout = configuration.electionMilliseconds * 1_000_000
+        settings.metrics = feed?.metrics.network
+        settings.skipsAddressCheck = configuration.peerTLS.skipsClientSANVerification
+        settings.ownAddress = dialAddress
+        return settings
+    }
+
+    // MARK: Clients
+
+    private func serve(_ member: ReplicaServer, _ hasher: any PasswordHasher) {
+        tracer = configuration.traces.map { Tracer($0, loop) { [weak self] in self?.log($0, $1) } }
+        let server = GRPCServer(forClients: configuration, loop) { [logger] in logger.warn("\($0)") }
+        self.server = server
+        HeaderTrace.begin(on: server)
+        server.observeRejection = { [weak self] address, name, reason in
+            self?.log("rejected connection on client endpoint", [("remote-addr", address), ("server-name", name), ("error", reason)])
+        }
+        let api = ClientAPI(
+            member: member, server: server, hasher: hasher, accessLog: accessLog, tracer: tracer, limits: configuration.clientLimits)
+        self.api = api
+        let peers = PeerEndpoints(member: member, cluster: api.cluster, maintenance: api.maintenance, leases: api.leases)
+        peerEndpoints = peers
+        member.servePage = { [unowned peers] page, answer in peers.serve(page, answer) }
+        var settings = HTTPService.Settings()
+        settings.origins = configuration.corsOrigins
+        settings.hosts = configuration.hostWhitelist
+        settings.gateway = configuration.enableGateway
+        settings.arguments = arguments
+        let http = HTTPService(api, settings)
+        self.http = http
+        http.operators = operators
+        server.certificateObserver = operators
+        operators.load = { [unowned server] in server.clientLoads() }
+        operators.format = { [weak self] wanted in
+            do throws(DataDirectoryError) {
+                guard let directory = self?.directory else { return .failure(.init(description: "the member has no data yet")) }
+                return .success(try directory.format(raisedTo: wanted))
+            } catch { return .failure(.init(description: "\(error)")) }
+        }
+        http.gateway.refusesNamedCertificates = configuration.clientTLS.requiresClientCertificate
+        let feed = MetricsFeed(configuration, api, streams: Set(api.methods.streams.keys), logger)
+        self.feed = feed
+        http.metrics = { [unowned feed] in feed.page(showsKeys: $0, $1) }
+        http.checked = { [unowned feed] in feed.checked($0, $1, $2) }
+        feed.lostAccesses = { [accessLog] in accessLog?.lostCount ?? 0 }
+        feed.omittedRefusals = { [accessLog] in accessLog?.omittedRefusals ?? 0 }
+        feed.clientCertificates = { [operators] in operators.counts }
+        feed.healthChecks = { [unowned http] in (http.healthSuccesses, http.healthFailures) }
+        let version = ClusterVersionDuty(member, downgradeInterval: UInt64(max(0, configuration.downgradeCheckInterval))) {
+            [weak self] in self?.log($0, $1)
+        }
+        duties.append(version)
+        member.onLeaderChanged = { [unowned version, unowned member] in if member.leadsForSure { version.look() } }
+        if let retention = try? configuration.retention(), retention > 0 {
+            let rule: AutoCompaction.Rule =
+                configuration.autoCompaction.mode == .periodic ? .periodic(UInt64(retention)) : .revisions(retention)
+            duties.append(AutoCompaction(member, rule) { [weak self] in self?.log($0, $1) })
+        }
+        member.onCompacted = { [weak self] revision in
+            self?.log("finished scheduled compaction", [("compact-revision", "\(revision)")])
+        }
+    }
+
+    private func bindClients(includingMetrics: Bool) throws(SystemError) {
+        let admission = ClientAdmission(configuration.clientAdmissionFile)
+        for url in configuration.listenClientURLs {
+            // The same address may be given for both http and https. Then the first bytes of each connection decide.
+            let twin = configuration.listenClientURLs.first { $0 != url && $0.address == url.address }
+            if let twin, twin.usesTLS { continue }
+            try listen(url, into: \.clientListeners) { [weak self] descriptor in
+                guard let self else { return ProcessControl.close(descriptor) }
+                add(
+                    descriptor, url, admission, takesCleartext: twin != nil,
+                    grpcOnly: !configuration.listenClientHTTPURLs.isEmpty)
+            }
+        }
+        for url in configuration.listenClientHTTPURLs {
+            try listen(url, into: \.clientListeners) { [weak self] descriptor in
+                guard let self else { return ProcessControl.close(descriptor) }
+                add(descriptor, url, admission, httpOnly: true)
+            }
+        }
+        for url in configuration.listenMetricsURLs where includingMetrics {
+            try listen(url, into: \.otherListeners) { [weak self] descriptor in
+                guard let self else { return ProcessControl.close(descriptor) }
+                metrics().add(descriptor, tls: session(url), httpOnly: true)
+            }
+        }
+    }
+
+    private func add(
+        _ descriptor: Int32, _ url: MemberURL, _ admission: ClientAdmission, takesCleartext: Bool = false, grpcOnly: Bool = false,
+        httpOnly: Bool = false
+    ) {
+        guard let server else { return ProcessControl.close(descriptor) }
+        let session = session(url)
+        var judge: GRPCServer.Admission?
+        if !admission.isOpen {
+            let remote = Socket.peer(descriptor)?.host ?? ""
+            // A client without a certificate can only be admitted by its address, not by its name.
+            guard session != nil, !takesCleartext else {
+                guard admission.admits(nil, from: remote) else { return ProcessControl.close(descriptor) }
+                return server.add(descriptor, tls: session, takesCleartext: takesCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly)
+            }
+            judge = { [weak self] peer, decide in
+                let isAdmitted = admission.admits(peer.commonName, from: remote)
+                if !isAdmitted {
+                    self?.log("rejected connection on client endpoint", [("remote-addr", remote), ("error", ClientAdmission.refusal)])
+                }
+                decide(isAdmitted)
+            }
+        }
+        server.add(
+            descriptor, tls: session, takesCleartext: takesCleartext, grpcOnly: grpcOnly, httpOnly: httpOnly, admission: judge)
+    }
+
+    private func session(_ url: MemberURL) -> TLSSession? { url.usesTLS ? tls?.clients?.makeServerSession() : nil }
+
+    /// The servers whose connections share the descriptors.
+    private var servers: [GRPCServer] { [server, metricsServer, transport?.server].compactMap { $0 } }
+
+    private func metrics() -> GRPCServer {
+        if let metricsServer { return metricsServer }
+        let router = GRPCRouter()
+        let server = GRPCServer(loop: loop, router: router, limits: GRPCServer.Limits())
+        router.http = { [weak self, unowned server] request, call, peer in
+            guard let http = self?.http else {
+                return server.respond(call, status: 503, headers: [], body: Bytes("not ready\n".utf8))
+            }
+            http.serveObservability(request, call, from: peer, on: server)
+        }
+        metricsServer = server
+        return server
+    }
+
+    private func listen(
+        _ url: MemberURL, into list: ReferenceWritableKeyPath<RunningServer, [Listener]>,
+        accepted: @escaping (Int32) -> Void
+    ) throws(SystemError) {
+        guard let target = ListenURL("\(url)") else { throw SystemError("parse URL", "\(url)", code: EINVAL) }
+        var options = Socket.ListenOptions()
+        options.reusePort = configuration.reusePort
+        for address in try target.addresses() {
+            self[keyPath: list].append(
+                try Listener(
+                    address, loop: loop, options: options, paused: list == \.clientListeners,
+                    makeRoom: { [weak self] in GRPCServer.makeRoom(in: self?.servers ?? [], for: $0) },
+                    report: { [weak self] in self?.log($0, [], level: .warn) }, accepted: accepted))
+        }
+    }
+
+    /// Called when the cluster knows this member's name, so that it can serve clients.
+    private func published() {
+        guard !isServing, !isStopping, let api else { return }
+        let check = CorruptionCheck(api.member, api.maintenance) { [weak self] in self?.log($0, $1) }
+        if configuration.corruptCheckInterval > 0 { check.compareStores(every: UInt64(configuration.corruptCheckInterval)) }
+        if configuration.gates["CompactHashCheck"] {
+            check.compareCompactions(every: UInt64(configuration.compactHashCheckInterval))
+        }
+        duties.append(check)
+        guard configuration.gates["InitialCorruptCheck"] else { return serveClients() }
+        check.initial { [weak self] failure in
+            if let failure { self?.fail(failure) } else { self?.serveClients() }
+        }
+    }
+
+    private func defragmentAtStart(_ member: ReplicaServer) {
+        let threshold = configuration.bootstrapDefragThresholdMegabytes
+        guard threshold > 0 else { return }
+        let free = member.store.allocatedBytes - member.store.usedBytes
+        guard UInt64(free) >> 20 >= threshold else {
+            return logger.info(
+                "Skipping defragmentation",
+                [
+                    "current-db-size-bytes": .integer(member.store.allocatedBytes),
+                    "current-db-size-in-use-bytes": .integer(member.store.usedBytes),
+                    "experimental-bootstrap-defrag-threshold-bytes": .unsigned(threshold << 20),
+                ])
+        }
+        member.defragment { _ in }
+    }
+
+    private func serveClients() {
+        guard !isServing, !isStopping, let member else { return }
+        isServing = true
+        defragmentAtStart(member)
+        log(
+            "published local member to cluster through raft",
+            [
+                ("local-member-id", "\(member.identity.member)"), ("cluster-id", "\(member.identity.cluster)"),
+                ("publish-timeout", "\(member.settings.requestTimeout / 1_000_000_000)s"),
+            ])
+        logger.log(.info, .ready)
+        if let version = member.state.membership.version {
+            log("enabled capabilities for version", [("cluster-version", "\(version.major).\(version.minor)")])
+        }
+        log("grpc service status changed", [("service", ""), ("status", "SERVING")])
+        for listener in clientListeners { listener.resume() }
+        for url in configuration.listenClientURLs + configuration.listenClientHTTPURLs {
+            if url.usesTLS {
+                logger.info("serving client traffic securely", ["address": .text(url.address)])
+            } else {
+                logger.info("serving client traffic insecurely; this is strongly discouraged!", ["address": .text(url.address)])
+            }
+        }
+        let report = ServiceReport(member, [tls?.clients, tls?.peers].compactMap { $0 })
+        self.report = report
+        logger.info("notifying init daemon")
+        if let error = report.ready() {
+            logger.error("failed to notify systemd for readiness", ["error": .error(error)])
+        } else {
+            logger.info("successfully notified init daemon")
+        }
+        storeCare.begin(member, scrubInterval: UInt64(max(0, configuration.scrubInterval))) { [weak self] in self?.shutDown() }
+        duties += [MappedMemory(member), ActivityPeriods(member)]
+    }
+
+    // MARK: Stop
+
+    private func received(_ signal: Int32) {
+        let name = signal == SIGTERM ? "terminated" : signal == SIGINT ? "interrupt" : "signal \(signal)"
+        logger.log(.info, .stopSignal, list: [("signal", .text(name))])
+        if isStopping { return }
+        endedBySignal = signal
+        shutDown()
+    }
+
+    private func shutDown() {
+        guard !isStopping else { return }
+        isStopping = true
+        if exitCode == 0 { report?.stopping() }
+        logger.info("closing etcd server", ["name": .text(configuration.name), "data-dir": .text(configuration.dataDirectory)])
+        api?.servingStatus.setServing(false)
+        if isServing { log("grpc service status changed", [("service", ""), ("status", "NOT_SERVING")]) }
+        guard let member, !member.isStopped else { return drain() }
+        member.handOver { [weak self] in self?.drain() }
+    }
+
+    private func drain() {
+        for listener in clientListeners + otherListeners { listener.stop() }
+        clientListeners = []
+        otherListeners = []
+        guard let server else { return finish() }
+        tracer?.exporter.send()
+        let timer = loop.schedule(after: 5_000_000_000) { [weak self] in self?.finish() }
+        server.drain { [weak self] in
+            self?.loop.cancel(timer)
+            self?.finish()
+        }
+    }
+
+    private func finish() {
+        discovery?.cancel()
+        probe?.stop()
+        member?.stop()
+        storeCare.end()
+        transport?.stop()
+        server?.closeAll()
+        metricsServer?.closeAll()
+        accessLog?.finish()
+        tracer?.close()
+        logger.info("closed etcd server", ["name": .text(configuration.name), "data-dir": .text(configuration.dataDirectory)])
+        loop.stop()
+    }
+}

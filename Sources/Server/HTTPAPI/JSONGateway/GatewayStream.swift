@@ -1,0 +1,211 @@
+// A stream method at the gateway. Each JSON object from the client is a message, and each response is a line. A sink carries the
+// lines: an HTTP response in chunks, or a WebSocket.
+
+import API
+import GRPC
+import HTTP1
+import JSON
+import Primitives
+import Protobuf
+import Replica
+import Transport
+
+protocol GatewaySink: AnyObject {
+    /// Called before the first line. The status is 200 unless the stream failed at once.
+    func start(_ status: Int)
+    /// Sends a part of a line, without a line break. Returns how many bytes wait for the peer; nil when it has gone.
+    func part(_ text: Bytes, isLast: Bool) -> Int?
+    func end()
+}
+
+extension GatewaySink {
+    func line(_ line: Bytes) -> Int? { part(line, isLast: true) }
+}
+
+/// Sends lines as the chunks of one HTTP response.
+final class GatewayPieces: GatewaySink {
+    private unowned let server: GRPCServer
+    private let call: Call
+    private let common: [(name: String, value: String)]
+
+    init(_ server: GRPCServer, _ call: Call, _ common: [(name: String, value: String)]) {
+        self.server = server
+        self.call = call
+        self.common = common
+    }
+
+    func start(_ status: Int) {
+        var headers = common
+        headers.append(("Content-Type", "application/json"))
+        if status == 200 { headers.append(("Grpc-Metadata-Content-Type", "application/grpc")) }
+        server.startPieces(call, status: status, headers: headers)
+    }
+
+    func part(_ text: Bytes, isLast: Bool) -> Int? { server.sendPiece(call, isLast ? text + [0x0a] : text) }
+    func end() { server.endPieces(call) }
+}
+
+/// Counts a call through the gateway as a call of its gRPC method.
+struct GatewayCount {
+    private let server: GRPCServer
+    private let route: Int32?
+    private let serial: UInt64
+    private let isStream: Bool
+
+    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call) {
+        server = api.server
+        serial = call.serial
+        isStream = api.methods.streams[method.path] != nil
+        route = api.server.countLocalStart(method.path, serial: call.serial)
+        api.clientVersions.gateway(isStream: isStream)
+    }
+
+    func received(_ bytes: Int) { if let route { server.countLocalMessage(route, isStream: isStream, received: bytes) } }
+    func sent(_ bytes: Int) { if let route { server.countLocalMessage(route, isStream: isStream, sent: bytes) } }
+    func ended(_ code: GRPCCode) { if let route { server.countLocalEnd(route, serial: serial, code) } }
+}
+
+final class GatewayStream: StreamOutlet, CallObserver {
+    private let api: ClientAPI
+    private let method: MethodDescriptor
+    private let call: Call
+    private let form: GatewayForm
+    private let sink: any GatewaySink
+    private var stream: (any ServiceStream)?
+    private var trace: TracedStream?
+    private var count: GatewayCount?
+    private var hasHead = false
+    private var lastQueued = -1
+    /// A message that is sent in parts, and how many of its bytes are missing.
+    private var partial: (json: PiecewiseJSON, rest: Int)?
+    private var isOver = false
+
+    init(_ api: ClientAPI, _ method: MethodDescriptor, _ call: Call, _ form: GatewayForm, sink: any GatewaySink) {
+        self.api = api
+        self.method = method
+        self.call = call
+        self.form = form
+        self.sink = sink
+    }
+
+    /// Reads a whole body and sends its messages, up to the first error. `failed` is called when not even the first one can be
+    /// read.
+    func start(
+        _ body: Bytes, _ reader: GatewayReader, _ caller: Caller, _ deadline: UInt64, _ failed: @escaping (GRPCStatus) -> Void
+    ) {
+        api.server.observe(call, self)
+        let isTaken = reader.read(body, as: method.request, form.rules, all: true) { [self] read in
+            if isOver { return }
+            var messages = read.messages
+            if messages.isEmpty, let failure = read.failure { return failed(GRPCStatus(.unknown, "\(failure)")) }
+            if messages.isEmpty && !method.clientStreams { messages = [[]] }
+            open(caller, deadline)
+            for message in messages { receive(message) }
+            halfClosed()
+        }
+        if !isTaken { failed(GatewayReader.isBusy) }
+    }
+
+    func open(_ caller: Caller, _ deadline: UInt64) {
+        guard let open = api.methods.streams[method.path] else { unreachable("no service for \(method.path)") }
+        count = GatewayCount(api, method, call)
+        if let refusal = api.limiter.overLimit(caller, call) { return finish(refusal) }
+        let service = open(caller, self)
+        // It may have ended already.
+        if isOver { return }
+        trace = api.tracing.traced(service, method.path, caller)
+        stream = trace ?? service
+        guard deadline > 0 && !isOver else { return }
+        api.member.loop.schedule(after: deadline) { [weak self] in
+            guard let self, !isOver else { return }
+            stream?.cancelled()
+            finish(EtcdError.contextDeadlineExceeded)
+        }
+    }
+
+    /// A message from the client.
+    func receive(_ message: Bytes) {
+        guard !isOver else { return }
+        count?.received(message.count)
+        stream?.message(message.rawSpan)
+    }
+
+    func halfClosed() { if !isOver { stream?.halfClosed() } }
+
+    func send(_ encode: (inout Bytes) -> Void) -> Int? {
+        guard !isOver else { return nil }
+        var message: Bytes = []
+        encode(&message)
+        var line = Bytes("{\"result\":".utf8)
+        line.append(contentsOf: Gateway.json(message, method.response))
+        line.append(UInt8(ascii: "}"))
+        count?.sent(message.count)
+        sendHead(200)
+        return sink.line(line)
+    }
+
+    var pieceBytes: Int { GatewayList.pieceBytes }
+
+    func begin(rest: Int, _ encode: (inout Bytes) -> Void) {
+        guard !isOver, rest > 0 else { return _ = send(encode) }
+        var beginning: Bytes = []
+        encode(&beginning)
+        count?.sent(beginning.count + rest)
+        sendHead(200)
+        var json = PiecewiseJSON(method.response)
+        _ = sink.part(Bytes("{\"result\":".utf8) + json.text(beginning.rawSpan, isLast: false), isLast: false)
+        partial = (json, rest)
+    }
+
+    func sendRest(_ part: RawSpan) {
+        guard !isOver, var (json, rest) = partial.take() else { return }
+        rest -= part.byteCount
+        var text = json.text(part, isLast: rest == 0)
+        if rest == 0 { text.append(UInt8(ascii: "}")) } else { partial = (json, rest) }
+        if !text.isEmpty { _ = sink.part(text, isLast: rest == 0) }
+    }
+
+    private func sendHead(_ status: Int) {
+        guard !hasHead else { return }
+        hasHead = true
+        sink.start(status)
+    }
+
+    func finish(_ status: GRPCStatus) {
+        guard !isOver else { return }
+        isOver = true
+        trace?.ended(status)
+        trace = nil
+        count?.ended(status.code)
+        sendHead(status.isOK ? 200 : status.code.httpStatus())
+        defer { stream = nil }
+        // In the middle of a line, only an aborted response can show that something is missing.
+        if partial != nil { return api.server.abort(call) }
+        if !status.isOK { _ = sink.line(form.errorLine(status)) }
+        sink.end()
+    }
+
+    /// The connection has no writable callback, so this polls the queue: immediately while it drains, otherwise every 10 ms.
+    func notifyWritable() {
+        api.member.loop.schedule(after: queuedBytes == lastQueued ? 10_000_000 : 0) { [weak self] in
+            guard let self, !isOver else { return }
+            if queuedBytes < lastQueued { lastQueued = -1 }
+            if queuedBytes < 256 * 1024 { stream?.writable() } else { notifyWritable() }
+        }
+        lastQueued = queuedBytes
+    }
+
+    var connection: Int32 { call.connection }
+    var queuedBytes: Int { api.server.queuedBytes(call) }
+    func cancelled(_ call: Call) { abandon() }
+
+    /// Cancels the stream because the client is gone.
+    func abandon() {
+        guard !isOver else { return }
+        isOver = true
+        count?.ended(.cancelled)
+        stream?.cancelled()
+        stream = nil
+        trace = nil
+    }
+}

@@ -1,0 +1,146 @@
+// Serves the peer port's HTTP endpoints: the member list, versions, hashes, and the requests that other members forward to the leader.
+
+import API
+import Compatibility
+import GRPC
+import JSON
+import Linux
+import Primitives
+import Protobuf
+import RaftTransport
+import Replica
+import StateMachine
+
+package final class PeerEndpoints {
+    private let member: ReplicaServer
+    private let cluster: ClusterService
+    private let maintenance: MaintenanceService
+    private let leases: LeaseService
+
+    package init(member: ReplicaServer, cluster: ClusterService, maintenance: MaintenanceService, leases: LeaseService) {
+        self.member = member
+        self.cluster = cluster
+        self.maintenance = maintenance
+        self.leases = leases
+    }
+
+    private var state: StateMachine { member.state }
+
+    package func serve(_ page: PeerPage, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        switch page {
+        case .members: answer(members())
+        case .version: answer(.json(maintenance.versions))
+        case .downgradeEnabled:
+            member.linearizable { [unowned self] failure in
+                if let failure { return answer(.error(500, failure.message)) }
+                let text = state.membership.downgrade.isEnabled ? "true" : "false"
+                answer(PeerPageAnswer(contentType: "text/plain", body: Bytes(text.utf8)))
+            }
+        case .promote(let id):
+            cluster.promote(id) { [unowned self] result in
+                switch result {
+                case .success: answer(members())
+                case .failure(let status): answer(Self.promotionAnswer(status))
+                }
+            }
+        case .hashKV(let body): hashKV(body, answer)
+        case .leaseKeepAlive(let body): keepAlive(body, answer)
+        case .leaseTimeToLive(let body): timeToLive(body, answer)
+        // `ReplicaServer` serves these endpoints itself.
+        case .promise, .revisions, .store: answer(.error(404, "404 page not found"))
+        }
+    }
+
+    private func members() -> PeerPageAnswer {
+        PeerPageAnswer(contentType: "application/json", body: state.membership.membersJSON + [0x0a])
+    }
+
+    private static func promotionAnswer(_ status: GRPCStatus) -> PeerPageAnswer {
+        switch status {
+        case EtcdError.memberNotFound: .error(404, "membership: ID not found")
+        case EtcdError.memberNotLearner: .error(412, "membership: can only promote a learner member")
+        case EtcdError.learnerNotReady: .error(412, status.message)
+        case EtcdError.timeout, EtcdError.timeoutDueToLeaderFail, EtcdError.timeoutDueToConnectionLost: .error(408, status.message)
+        case EtcdError.notLeader, EtcdError.noLeader, EtcdError.unhealthy: .error(503, status.message)
+        default: .error(500, status.message)
+        }
+    }
+
+    private func hashKV(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard let object = try? JSONValue(parsing: body), let revision = object["revision"] == nil ? 0 : object["revision"]?.int64
+        else { return answer(.error(400, "error unmarshalling request")) }
+        let began = Linux.Clock.monotonic()
+        maintenance.hash(revision) { [unowned self] result in
+            member.families?.mvcc.hashRevDurationSeconds.observe(nanoseconds: Linux.Clock.monotonic() - began)
+            switch result {
+            case .failure(let status):
+                let text = status.message.hasPrefix("etcdserver: ") ? String(status.message.dropFirst(12)) : status.message
+                answer(.error(400, text))
+            case .success(let hash):
+                var text = "{\"header\":{\"revision\":\(state.kv.currentRevision)}"
+                if hash.hash != 0 { text += ",\"hash\":\(hash.hash)" }
+                if hash.compactRevision != 0 { text += ",\"compact_revision\":\(hash.compactRevision)" }
+                if hash.revision != 0 { text += ",\"hash_revision\":\(hash.revision)" }
+                answer(.json(text + "}"))
+            }
+        }
+    }
+
+    // MARK: Leases
+
+    /// Other members retry after this response, and after status 408.
+    private static let notLeader = PeerPageAnswer.error(400, "not a primary lessor")
+
+    /// Runs `body` after a linearizable read on the leader.
+    private func asLeader(_ answer: @escaping (PeerPageAnswer) -> Void, _ body: @escaping () -> Void) {
+        guard member.isLeader else { return answer(Self.notLeader) }
+        member.linearizable { failure in
+            if let failure { answer(.error(408, failure.message)) } else { body() }
+        }
+    }
+
+    private func keepAlive(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard let request = try? LeaseKeepAliveRequest(decoding: body) else {
+            return answer(.error(400, "error unmarshalling request"))
+        }
+        member.extend(LeaseID(request.id))
+        asLeader(answer) { [unowned self] in
+            switch member.renew(LeaseID(request.id)) {
+            case .renewed(let ttl, _):
+                let response = LeaseKeepAliveResponse(id: request.id, ttl: ttl)
+                answer(PeerPageAnswer(contentType: "application/protobuf", body: response.encoded()))
+            case .unknown: answer(.error(404, "lease not found"))
+            case .notLeader: answer(Self.notLeader)
+            case .expiring: answer(.error(408, "the lease is being revoked"))
+            }
+        }
+    }
+
+    private func timeToLive(_ body: Bytes, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard let request = try? LeasePB.LeaseInternalRequest(decoding: body), let inner = request.leaseTimeToLiveRequest else {
+            return answer(.error(400, "error unmarshalling request"))
+        }
+        asLeader(answer) { [unowned self] in
+            guard inner.keys else { return sendTimeToLive(inner, answer) }
+            member.betweenEntries { [unowned self] in sendTimeToLive(inner, answer) }
+        }
+    }
+
+    private func sendTimeToLive(_ request: LeaseTimeToLiveRequest, _ answer: @escaping (PeerPageAnswer) -> Void) {
+        guard let found = leases.timeToLive(LeaseID(request.id)) else { return answer(Self.notLeader) }
+        guard found.ttl >= 0 else { return answer(.error(404, "lease not found")) }
+        let keys = (request.keys ? state.lessor.keys(of: LeaseID(request.id)) : nil) ?? SortedKeys()
+        leases.list(keys.count) {
+            var response = LeasePB.LeaseInternalResponse()
+            response.leaseTimeToLiveResponse = found
+            response.leaseTimeToLiveResponse?.header = ResponseHeader()
+            response.leaseTimeToLiveResponse?.keys = Array(keys.all)
+            return response.encoded()
+        } _: { result in
+            switch result {
+            case .success(let body): answer(PeerPageAnswer(contentType: "application/protobuf", body: body))
+            case .failure(let status): answer(.error(503, status.message))
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+// Examines and repairs a store before the member is opened.
+
+import Crypto
+import Formats
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Raft
+import StateMachine
+import WAL
+
+extension BootDirectory {
+    /// What the log knows about the member.
+    package struct Place {
+        package var identity: LogIdentity
+        /// The store must have at least this entry, because the log begins behind it.
+        package var index: LogIndex
+        /// According to the last snapshot and what follows it.
+        package var members: [MemberRecord]
+    }
+
+    /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
+    package var isInDoubt: Bool {
+        Disk.exists(directory.store)
+            && (Disk.exists(directory.damageFile) || Disk.exists(directory.trialFile)
+                || ProcessControl.variable(DamagedStore.variable) != nil)
+    }
+
+    /// The damage that the previous process recorded, if any.
+    package var notedDamage: String? {
+        (try? Disk.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
+    }
+
+    /// Creates a marker file, because from here on damage may crash the process before it can record the cause.
+    package func beginTrial() throws(BootError) {
+        // The file need not survive a loss of power, so it is not synced.
+        try onDisk { () throws(DiskError) in try NoteFile(directory.trialFile).write([[1]]) }
+    }
+
+    package func endTrial() throws(BootError) { try onDisk { () throws(DiskError) in try Disk.remove(directory.trialFile) } }
+
+    /// Records damage for the host's agent and for the next start, which retries the repair.
+    package func note(damage: String) {
+        // If it cannot be written, the journal has it.
+        try? Disk.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
+    }
+
+    package func endDoubt() throws(BootError) {
+        try onDisk { () throws(DiskError) in
+            try Disk.remove(directory.damageFile)
+            try Disk.remove(directory.trialFile)
+        }
+    }
+
+    package func examineStore(alive: () -> Void) throws(BootError) -> StoreFindings {
+        // The kernel may still have in memory what never reached the disk.
+        try onDisk { () throws(DiskError) in if try directory.forgetCopies().isEmpty { lock.noteForgottenCopies() } }
+        // Whatever the damage was, the next start rebuilds the index from the data.
+        LMDBStore.removeSavedIndex(directory.store)
+        return StoreExamination.run(directory.store, alive: alive)
+    }
+
+    package func place() throws(BootError) -> Place {
+        do throws(LogError) {
+            let (log, recovered, snapshot, _) = try DiskLog.open(directory.wal, newestOf: directory.snap, logOptions)
+            return Place(
+                identity: log.identity, index: snapshot?.index ?? 0, members: members(log.identity, snapshot, recovered.entries))
+        } catch { throw .log(error) }
+    }
+
+    private func members(_ identity: LogIdentity, _ snapshot: SnapFile?, _ entries: [LogEntry]) -> [MemberRecord] {
+        let settings = StateMachine.Settings(member: identity.member, cluster: identity.cluster)
+        // Loading an empty store cannot fail.
+        guard let state = try? StateMachine(InMemoryStore(), settings: settings, hasher: Bcrypt()) else { return [] }
+        if let snapshot { try? state.adopt(snapshotDocument: snapshot.data ?? [], index: snapshot.index, term: snapshot.term) }
+        for entry in entries where entry.kind == 1 {
+            let data = entry.data ?? []
+            if state.applyMembershipChange(index: entry.index, term: entry.term, data: data.rawSpan).halt != nil { break }
+        }
+        return state.membership.members
+    }
+
+    /// Writes other members' records over damaged ones.
+    package func mend(with lists: [Bytes]) throws(BootError) {
+        do throws(StoreError) { try StoreMend.write(lists, into: directory.store) } catch { throw .store(error) }
+        guard StoreExamination.run(directory.store).isGood else { throw .refused("the store is still damaged") }
+        try endDoubt()
+    }
+
+    /// Replaces the damaged store with another member's. As for any snapshot, the WAL first records that everything up to its index is
+    /// present. If the process crashes in between, the damage is found again.
+    package func take(_ snapshot: Raft.Snapshot, _ folder: String) throws(BootError) {
+        let metadata = snapshot.metadata
+        let file = SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: metadata.confState.encoded)
+        do throws(LogError) {
+            let (log, recovered, _, _) = try DiskLog.open(directory.wal, newestOf: directory.snap, logOptions)
+            try directory.snap.save(file)
+            log.append(LogSnapshot(index: file.index, term: file.term, confState: file.confState))
+            var state = recovered.state ?? LogState()
+            if state.term < file.term { state = LogState(term: file.term, vote: .none, commit: state.commit) }
+            state.commit = max(state.commit, file.index)
+            log.set(state)
+            try log.sync()
+        } catch { throw .log(error) }
+        try onDisk { () throws(DiskError) in
+            try StoreSwap.swap(new: folder, current: directory.store)
+            try StoreSwap.removeOld(directory.store)
+        }
+        try endDoubt()
+    }
+
+    private func onDisk(_ body: () throws(DiskError) -> Void) throws(BootError) {
+        do throws(DiskError) { try body() } catch { throw .disk(error) }
+    }
+}

@@ -1,0 +1,69 @@
+// Backpressure. Pending work takes memory, so it is bounded. Above a limit, writes are rejected as in etcd ("too many requests"), and a
+// follower drops new entries until it has caught up; its leader then resends them.
+
+import GRPC
+import Linux
+import Primitives
+import Raft
+
+package enum Backlog: String, CaseIterable {
+    /// Proposals whose callers wait for the result.
+    case outcomes
+    /// Bytes that are not in the log yet.
+    case log
+    /// Changes that are not in the store yet.
+    case store
+    /// Entries that are not applied yet.
+    case entries
+
+    static let outcomesMax = 50_000
+    static let entriesMax: LogIndex = 5_000
+    static let entryBytesMax = 256 << 20
+
+    fileprivate var explanation: String {
+        switch self {
+        case .outcomes: "too many writes wait for their result; check that enough other members run"
+        case .log: "the disk of the log is too slow for the writes; see etcd_disk_wal_fsync_duration_seconds"
+        case .store: "the disk of the store is too slow for the writes; see etcd_disk_backend_commit_duration_seconds"
+        case .entries: "entries are committed faster than they are applied"
+        }
+    }
+}
+
+extension ReplicaServer {
+    /// The backlog that is over its limit, if any. Checked on every write.
+    var backlog: Backlog? {
+        if waiters.count > Backlog.outcomesMax { return .outcomes }
+        if log.isBacklogged { return .log }
+        if store.isBacklogged { return .store }
+        if raft.log.committed > state.appliedIndex + Backlog.entriesMax || raft.log.waitingBytes > Backlog.entryBytesMax { return .entries }
+        return nil
+    }
+
+    func refuse(_ reply: Reply, _ backlog: Backlog) {
+        metrics.refusedWrites[backlog, default: 0] += 1
+        warnOf(backlog)
+        respond(reply, .failure(EtcdError.tooManyRequests))
+    }
+
+    /// Whether to ignore entries from the leader for now. It will send them again.
+    func takesNoMore(_ message: Message) -> Bool {
+        guard message.kind == .append, !message.entries.isEmpty, raft.waitingBytes > Backlog.entryBytesMax else { return false }
+        metrics.refusedAppends += 1
+        warnOf(store.isBacklogged ? .store : .entries)
+        return true
+    }
+
+    /// Warns at most once in ten seconds, because the cause stays the same.
+    private func warnOf(_ backlog: Backlog) {
+        guard backlogTold == 0 || loop.now &- backlogTold > 10_000_000_000 else { return }
+        backlogTold = loop.now
+        warn(
+            "rejecting writes because a backlog is full",
+            [
+                ("waits-for", backlog.rawValue), ("reason", backlog.explanation), ("outcomes", "\(waiters.count)"),
+                ("store-bytes", "\(store.waitingBytes)"), ("entry-bytes", "\(raft.waitingBytes)"),
+                ("refused-so-far", "\(metrics.refusedWrites.values.reduce(0, +))"),
+            ])
+    }
+}

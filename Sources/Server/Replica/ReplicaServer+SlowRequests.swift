@@ -1,0 +1,172 @@
+// Logs requests that took long, with the time of each part, so that a line shows whether the disk, the other members, the store or
+// the load is slow. Only the sizes of values are logged, never the values.
+
+import Linux
+import Primitives
+import Protobuf
+import Raft
+import StateMachine
+
+/// The timing of the most recent WAL sync.
+package struct SyncTime {
+    var took: UInt64 = 0
+    package var ended: UInt64 = 0
+}
+
+/// Rate-limits slow request logs, which would slow an overloaded member down further, and counts the suppressed lines.
+struct SlowRequestLimit {
+    static let perSecond = 50
+
+    private var second: UInt64 = 0
+    private var count = 0
+    private var untold = 0
+
+    /// Returns the number of lines suppressed since the last admitted one, or nil if this line must be suppressed.
+    mutating func admit(at now: UInt64) -> Int? {
+        if now / 1_000_000_000 != second {
+            second = now / 1_000_000_000
+            count = 0
+        }
+        guard count < Self.perSecond else {
+            untold += 1
+            return nil
+        }
+        count += 1
+        defer { untold = 0 }
+        return untold
+    }
+}
+
+extension ReplicaServer {
+    /// Logs the request in `data` if it was slow. `answer` is the size of its response.
+    func noteSlowRequest(_ waiter: Waiter, _ data: Bytes, answer: Int) {
+        // Every put comes through here, so the clock is read only when the request may have been slow.
+        let limit = min(settings.slowRequest, settings.slowApply)
+        guard
+            loop.now &- waiter.started > limit || lastSync.ended > waiter.started && lastSync.took > limit / 2
+                || state.kv.changes.count > 1000
+        else { return }
+        let now = Linux.Clock.monotonic()
+        guard now > waiter.started else { return }
+        let took = now - waiter.started
+        // A sync in this loop iteration ends before anything is applied, so it does not count as applying.
+        let turn = max(loop.now, waiter.started, lastSync.ended)
+        let applying = now &- turn
+        guard took > settings.slowRequest || applying > settings.slowApply else { return }
+        metrics.slowApplies += 1
+        guard let untold = slowRequestLimit.admit(at: now) else { return }
+        let expected = took > settings.slowRequest ? settings.slowRequest : settings.slowApply
+        var fields: [(String, String)] = [
+            ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(expected)), ("prefix", ""),
+            ("request", SlowRequest.text(data)), ("response", "size:\(answer)"),
+            ("until-committed", SlowRequest.shown(turn - waiter.started)),
+        ]
+        fields += partsUntilCommitted(started: waiter.started, committed: turn)
+        fields += [("applying", SlowRequest.shown(applying)), ("pending", "\(waiters.count)"), ("suppressed", "\(untold)")]
+        warn("apply request took too long", fields)
+        guard took > settings.slowRequest, let method = SlowRequest.method(data) else { return }
+        // The same information in etcd's format, which tools search for.
+        warn(
+            "request stats",
+            [
+                ("time spent", SlowRequest.shown(took)), ("response type", method),
+                ("request size", "\(data.count)"), ("response size", "\(answer)"), ("request content", SlowRequest.text(data)),
+            ])
+    }
+
+    /// Splits the time until commit into queueing, the local WAL sync, and waiting for the quorum. On a follower, forwarding to the leader
+    /// counts as queueing.
+    private func partsUntilCommitted(started: UInt64, committed: UInt64) -> [(String, String)] {
+        guard let disk = written(since: started) else { return [("last-fdatasync", "before it")] }
+        return [
+            ("queue", SlowRequest.shown(disk.begin - started)), ("log", SlowRequest.shown(disk.end - disk.begin)),
+            ("majority", SlowRequest.shown(committed - min(committed, disk.end))),
+            ("last-fdatasync", SlowRequest.shown(lastSync.took)),
+        ]
+    }
+
+    /// The start and end of the WAL sync for a request made at `started`; nil if the last sync ended before that.
+    package func written(since started: UInt64) -> (begin: UInt64, end: UInt64)? {
+        guard lastSync.ended >= started else { return nil }
+        return (max(started, lastSync.ended &- min(lastSync.took, lastSync.ended)), lastSync.ended)
+    }
+
+    /// Logs at most once per second, because whatever delays one heartbeat also delays the next.
+    func noteLateHeartbeat(by exceeded: UInt64) {
+        guard loop.now > lateHeartbeatTold + 1_000_000_000 else { return }
+        lateHeartbeatTold = loop.now
+        warn(
+            "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
+            [
+                ("heartbeat-interval", SlowRequest.shown(settings.heartbeat)),
+                ("expected-duration", SlowRequest.shown(2 * settings.heartbeat)), ("exceeded-duration", SlowRequest.shown(exceeded)),
+            ])
+    }
+
+    func noteSlowRead(started: UInt64, asked: UInt64, confirmed: UInt64) {
+        let took = loop.now &- started
+        guard took > settings.slowRequest, loop.now > started, let untold = slowRequestLimit.admit(at: loop.now) else { return }
+        warn(
+            "linearizable read took too long",
+            [
+                ("took", SlowRequest.shown(took)), ("expected-duration", SlowRequest.shown(settings.slowRequest)),
+                ("until-asked", SlowRequest.shown(max(asked, started) - started)),
+                ("until-confirmed", SlowRequest.shown(max(confirmed, asked) - asked)),
+                ("until-applied", SlowRequest.shown(loop.now &- max(confirmed, asked))), ("suppressed", "\(untold)"),
+            ])
+    }
+}
+
+/// Describes a proposed request in one line.
+package enum SlowRequest {
+    private static let keyBytesShown = 128
+
+    /// Chooses the unit of a duration like etcd, but shows only whole numbers.
+    package static func shown(_ nanoseconds: UInt64) -> String {
+        if nanoseconds < 1_000 { return "\(nanoseconds)ns" }
+        return nanoseconds < 1_000_000 ? "\(nanoseconds / 1_000)\u{b5}s" : "\(nanoseconds / 1_000_000)ms"
+    }
+
+    /// The call that made a proposal; nil for quick ones, and for the members' own proposals.
+    static func method(_ data: Bytes) -> String? {
+        switch (try? InternalRaftRequestView(decoding: data.rawSpan))?.kindField {
+        case RequestKind.put: "/etcdserverpb.KV/Put"
+        case RequestKind.deleteRange: "/etcdserverpb.KV/DeleteRange"
+        case RequestKind.txn: "/etcdserverpb.KV/Txn"
+        case RequestKind.compaction: "/etcdserverpb.KV/Compact"
+        case RequestKind.leaseGrant: "/etcdserverpb.Lease/LeaseGrant"
+        case RequestKind.leaseRevoke: "/etcdserverpb.Lease/LeaseRevoke"
+        default: nil
+        }
+    }
+
+    static func text(_ data: Bytes) -> String {
+        guard let view = try? InternalRaftRequestView(decoding: data.rawSpan) else { return "size:\(data.count)" }
+        switch view.kindField {
+        case RequestKind.put:
+            guard let put = try? PutRequestView(decoding: view.body) else { break }
+            return "put:<key:\(key(put.key)) value_size:\(put.value.byteCount)>"
+        case RequestKind.deleteRange:
+            guard let delete = try? DeleteRangeRequestView(decoding: view.body) else { break }
+            return "delete_range:<key:\(key(delete.key)) range_end:\(key(delete.rangeEnd))>"
+        case RequestKind.txn:
+            guard let txn = try? TxnRequestView(decoding: view.body) else { break }
+            let counts = "compare:\(txn.compare.count) success:\(txn.success.count) failure:\(txn.failure.count)"
+            return "txn:<\(counts) size:\(view.body.byteCount)>"
+        default: break
+        }
+        return "kind:\(view.kindField) size:\(data.count)"
+    }
+
+    private static func key(_ bytes: RawSpan) -> String {
+        let shown = [UInt8](bytes.extracting(first: min(bytes.byteCount, keyBytesShown)))
+        let text = shown.map { byte -> String in
+            switch byte {
+            case 0x22, 0x5c: "\\" + String(UnicodeScalar(byte))
+            case 0x20..<0x7f: String(UnicodeScalar(byte))
+            default: "\\x" + Hexadecimal.encode([byte])
+            }
+        }
+        return "\"" + text.joined() + (bytes.byteCount > keyBytesShown ? "...\"" : "\"")
+    }
+}

@@ -1,0 +1,255 @@
+// Writes applied changes to the store in batches, and makes Raft snapshots so that the log can be shortened. Compaction and slow
+// watchers are served in slices between requests.
+
+import Formats
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import ReplicaCore
+import StateMachine
+import WAL
+
+extension ReplicaServer {
+    /// Reports the times of writes and commits to the metrics. Must be called again when the store was replaced.
+    func watchDisk() {
+        guard let families else { return }
+        let (writes, syncs) = (families.disk.walWriteDurationSeconds, families.disk.walFsyncDurationSeconds)
+        log.observe(DiskLog.DiskTimes(write: { writes.observe(nanoseconds: $0) }, sync: { syncs.observe(nanoseconds: $0) }))
+        // A commit of LMDB only writes pages and syncs. Unlike bbolt, it has nothing to rebalance or spill.
+        let (commits, pages) = (
+            families.disk.backendCommitDurationSeconds, families.debugging.diskBackendCommitWriteDurationSeconds
+        )
+        store.observeCommits {
+            commits.observe(nanoseconds: $0)
+            pages.observe(nanoseconds: $0)
+        }
+    }
+
+    package func submitBatch(force: Bool) {
+        // The store never gets half an entry. What was applied before a long one was submitted when it began.
+        guard state.hasBatch, longEntry == nil else { return }
+        let now = loop.now
+        let isDue = core.batches.isDue(state, now: now, interval: settings.batchInterval, operationsMax: settings.batchLimit)
+        let index = state.appliedIndex, appliedTerm = state.appliedTerm
+        // As in etcd, the .snap file is written at exactly the entry at which it is due.
+        let needsFile = !isInstalling && snapshots.isDue(at: index, needed: snapshotNeeded)
+        guard force || isDue || needsFile else { return scheduleSubmit() }
+        if needsFile {
+            snapshots.describe(
+                SnapFile(data: state.membership.snapshotDocument, index: index, term: appliedTerm, confState: raft.confState.encoded))
+        }
+        store.submit(core.batches.take(from: state, now: now))
+    }
+
+    private func scheduleSubmit() {
+        guard submitTimer == nil else { return }
+        submitTimer = loop.schedule(after: settings.batchInterval) { [weak self] in
+            guard let self else { return }
+            submitTimer = nil
+            if !isStopped { submitBatch(force: true) }
+        }
+    }
+
+    /// Calls `body` once the store has everything that was applied so far.
+    package func whenStored(_ body: @escaping () -> Void) {
+        submitBatch(force: true)
+        if !core.batches.wait(body) { body() }
+    }
+
+    /// Called by a store's thread. Reports of a store that was replaced are ignored.
+    func batchCommitted(_ number: UInt64, generation: Int, _ error: StoreError?) {
+        guard !isStopped, generation == storeGeneration else { return }
+        if let error { return halt("\(error)") }
+        forgetStored(number)
+        for body in core.batches.committed(number) { body() }
+        if raft.isApplyPaused && !store.isBacklogged && unapplied == nil { raft.isApplyPaused = false }
+        forgetEntries()
+        if let file = snapshots.take(storedThrough: storedIndex) { write(file) }
+    }
+
+    /// Drops the copies in memory of what the store has.
+    private func forgetStored(_ number: UInt64) {
+        // The store's thread also references these buffers. The last owner frees them, and that should not be the main thread.
+        if let memory = state.batchCommitted(number) { store.free(memory) }
+    }
+
+    // MARK: Defragmentation
+
+    /// Repacks the store in the background. It begins when the current compaction has ended: records that are deleted after they were
+    /// copied would leave the new pages half empty.
+    package func defragment(_ done: @escaping (DefragmentationError?) -> Void) {
+        defragmentationWaiters.append(done)
+        loop.turnAgain()
+    }
+
+    private func startDefragmentation() {
+        guard !defragmentationWaiters.isEmpty, !isInstalling else { return }
+        let waiters = defragmentationWaiters
+        defragmentationWaiters = []
+        let (started, before) = (loop.now, store.allocatedBytes)
+        report("starting defragment", [("current-db-size-bytes", "\(before)"), ("current-db-size-in-use-bytes", "\(store.usedBytes)")])
+        metrics.defragmentsUnderWay += 1
+        let mailbox = loop.mailbox
+        let box = LoopBound<(DefragmentationError?) -> Void> { [weak self] error in
+            guard let self else { return }
+            metrics.defragmentsUnderWay -= 1
+            families?.disk.backendDefragDurationSeconds.observe(nanoseconds: loop.now &- started)
+            if let error {
+                warn("failed to defragment", [("error", "\(error)")])
+            } else {
+                let after = store.allocatedBytes
+                report(
+                    "finished defragment",
+                    [
+                        ("current-db-size-bytes", "\(after)"), ("current-db-size-bytes-diff", "\(after - before)"),
+                        ("took", "\((loop.now &- started) / 1_000_000)ms"),
+                    ])
+            }
+            for done in waiters { done(error) }
+        }
+        // The last deletions of a compaction are still in the open batch.
+        submitBatch(force: true)
+        store.defragment { error in mailbox.post { box.value(error) } }
+    }
+
+    // MARK: Shortening the log
+
+    /// Caps the entries kept in memory: 5,000 entries of a megabyte would exceed most stores. A follower that lags more gets a snapshot.
+    private static let catchUpBytesMost = 256 << 20
+    /// The same cap for a member without peers.
+    private static let unsentBytesMost = 4 << 20
+
+    /// Drops entries from memory that the store has. Some are kept for followers that were away for a moment.
+    private func forgetEntries() {
+        guard !keepsLog else { return }
+        let kept = isAlone ? 64 : settings.catchUpEntries
+        // Forgets many entries at once, but fewer when the settings keep only few.
+        let step = isAlone ? 1_000 : min(1_000, settings.catchUpEntries)
+        let bytes = connectedPeers.isEmpty ? ReplicaServer.unsentBytesMost : ReplicaServer.catchUpBytesMost
+        if let index = core.batches.forgettable(core.raft, kept: kept, atLeast: step, bytesMost: bytes) { raft.compact(to: index) }
+    }
+
+    /// True during a transfer and shortly after it.
+    var keepsLog: Bool { transfersUnderWay > 0 || loop.now < transferGrace || isInstalling }
+
+    /// Writes a `.snap` file in the background, and then its mark to the log.
+    private func write(_ file: SnapFile) {
+        let directory = directory.snap
+        transfers.run(
+            loop,
+            { () -> Result<LogSnapshots.Times, LogError> in
+                do throws(LogError) { return .success(try directory.save(file)) } catch { return .failure(error) }
+            },
+            { [weak self] result in
+                guard let self, !isStopped else { return }
+                do throws(LogError) {
+                    observe(try result.get())
+                    guard snapshots.mark(file, after: lastTicket) else { return }
+                    // On a quick disk the mark is synced at once, on a slow one together with the next write.
+                    if !syncPolicy.inBackground {
+                        try log.sync()
+                        raft.persisted(through: lastTicket)
+                        try snapshots.synced(lastTicket + 1, keepingSegments: keepsLog)
+                    }
+                } catch { return halt("\(error)") }
+                report("saved snapshot", [("snapshot-index", "\(file.index)")])
+            })
+    }
+
+    /// Saves a snapshot received from another member, synchronously.
+    func saveReceived(_ file: SnapFile) throws(LogError) {
+        observe(try directory.snap.save(file))
+        let mark = LogSnapshot(index: file.index, term: file.term, confState: file.confState)
+        log.append(mark)
+        log.set(LogState(term: raft.term, vote: raft.vote, commit: max(raft.commitIndex, file.index)))
+        try log.sync()
+        raft.persisted(through: lastTicket)
+        try snapshots.marked(mark, keepingSegments: keepsLog)
+    }
+
+    private func observe(_ times: LogSnapshots.Times) {
+        guard let families else { return }
+        families.debugging.snapSaveMarshallingDurationSeconds.observe(nanoseconds: times.encoding)
+        families.snap.fsyncDurationSeconds.observe(nanoseconds: times.writing)
+        families.debugging.snapSaveTotalDurationSeconds.observe(nanoseconds: times.encoding + times.writing)
+    }
+
+    // MARK: Work in slices
+
+    func compactSlice() {
+        if longEntry != nil { return }
+        guard state.kv.isCompacting else { return finishCompactions() }
+        // Deletions become durable with their batch. Too many batches in the queue would delay puts.
+        if core.batches.count > 4 || state.kv.isCompactionHeld { return }
+        let began = Linux.Clock.monotonic()
+        let end = sliceEnd(least: 500_000)
+        var isFinished: Bool
+        repeat {
+            isFinished = state.kv.compactionStep(budget: 250)
+        } while !isFinished && !state.kv.isCompactionHeld && Linux.Clock.monotonic() < end
+        noteCompaction(began, isFinished: isFinished)
+        if !isFinished { loop.turnAgain() } else { finishCompactions() }
+    }
+
+    /// The index and the store are compacted in the same slices, so one pause counts for both.
+    private func noteCompaction(_ began: UInt64, isFinished: Bool) {
+        let now = Linux.Clock.monotonic()
+        turns.note("compaction", now &- began)
+        let pause = Double(now - began) / 1e6
+        families?.debugging.mvccIndexCompactionPauseDurationMilliseconds.observe(pause)
+        guard isFinished else {
+            families?.debugging.mvccDBCompactionPauseDurationMilliseconds.observe(pause)
+            return
+        }
+        // A compaction that continues after a restart counts from the start of this process.
+        let total = Double(now - (compactionStarted == 0 ? began : compactionStarted)) / 1e6
+        families?.debugging.mvccDBCompactionTotalDurationMilliseconds.observe(total)
+        compactionStarted = 0
+        metrics.lastCompaction = state.clock.unixTime
+    }
+
+    private func finishCompactions() {
+        startDefragmentation()
+        guard !compactionWaiters.isEmpty else { return }
+        let waiting = compactionWaiters
+        compactionWaiters = []
+        // "Physically" means that the records are gone from the store, not only from memory.
+        whenStored { [weak self] in
+            for waiter in waiting { self?.respond(waiter.reply, .success(waiter.answer)) }
+        }
+    }
+
+    func catchUpSlice() {
+        guard hub.hasLagging, let watches else { return }
+        let began = Linux.Clock.monotonic()
+        let end = sliceEnd(least: 300_000)
+        while !hub.catchUp(state.kv, watches), Linux.Clock.monotonic() < end {}
+        if hub.hasLagging { loop.turnAgain() }
+        turns.note("history for watchers", Linux.Clock.monotonic() &- began)
+    }
+}
+
+extension Raft.ConfState {
+    var message: RaftPB.ConfState {
+        var conf = RaftPB.ConfState()
+        conf.voters = voters.map(\.rawValue)
+        conf.learners = learners.map(\.rawValue)
+        conf.votersOutgoing = votersOutgoing.map(\.rawValue)
+        conf.learnersNext = learnersNext.map(\.rawValue)
+        conf.autoLeave = autoLeave
+        return conf
+    }
+
+    var encoded: Bytes { message.encoded() }
+
+    init(_ conf: RaftPB.ConfState) {
+        self.init(
+            voters: conf.voters.map { MemberID($0) }, learners: conf.learners.map { MemberID($0) },
+            votersOutgoing: conf.votersOutgoing.map { MemberID($0) }, learnersNext: conf.learnersNext.map { MemberID($0) },
+            autoLeave: conf.autoLeave)
+    }
+}

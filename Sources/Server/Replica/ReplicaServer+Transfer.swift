@@ -1,0 +1,238 @@
+// Transfers whole stores between members, for a member that is too far behind for the log. Both directions stream from and to the
+// disk on other threads, while the member continues serving.
+//
+//     Raft wants a snapshot sent -> an image of the store, with the index and the members it stands for -> transport
+//     transport received one     -> <index>.snap.db, or store.received when it came as one of ours does
+//                                -> Raft accepts -> .snap file and mark in the log
+//                                -> store.new built from the image, if it is one
+//                                -> swapped with the store -> Raft continues from there
+//
+// After a crash in between, the mark is in the log and the image or the received store beside it; Boot continues from there.
+
+import Formats
+import GRPC
+import Glibc
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import RaftTransport
+import ReplicaCore
+import StateMachine
+import Telemetry
+import WAL
+
+/// An image of the store with its index and term, all read in one transaction.
+final class StoreImage: DatabaseSource, @unchecked Sendable {
+    // Created on the transfer thread, and then used by one thread of the transport at a time.
+    private let image: SnapshotImage
+    let index: LogIndex
+    let term: Term
+    let conf: Raft.ConfState
+    let document: Bytes
+    private let madeAt = Linux.Clock.monotonic()
+    private let times: Histogram?
+
+    /// `times`: records how long the image was in use.
+    init(_ store: LMDBStore, times: Histogram?) throws(StoreError) {
+        self.times = times
+        image = try store.snapshot(digest: false)
+        let view = image.view
+        var membership = Membership()
+        do { try membership.restore(view) } catch { throw .damaged(path: store.path, what: error.cause) }
+        document = membership.snapshotDocument
+        index = StateMachine.appliedIndex(in: view)
+        term = StateMachine.appliedTerm(in: view)
+        conf = Raft.ConfState(
+            voters: membership.voters.map(\.id), learners: membership.members.filter(\.isLearner).map(\.id))
+    }
+
+    deinit { times?.observe(nanoseconds: Linux.Clock.monotonic() - madeAt) }
+
+    var byteCount: Int { image.imageBytes }
+    var trees: [BoltTree]? { image.trees }
+
+    func next(_ bytesMax: Int) -> Bytes? { image.next(bytesMax) }
+}
+
+extension ReplicaServer {
+    // MARK: Sending
+
+    func sendStore(_ message: Message) {
+        let target = message.to
+        transfersUnderWay += 1
+        report("sending database snapshot", [("remote-peer-id", "\(target)")])
+        whenStored { [weak self] in
+            guard let self, !isStopped else { return }
+            let (store, times) = (store, families?.disk.backendSnapshotDurationSeconds)
+            transfers.run(
+                loop,
+                { () -> Result<StoreImage, StoreError> in
+                    do throws(StoreError) { return .success(try StoreImage(store, times: times)) } catch { return .failure(error) }
+                },
+                { [weak self] result in self?.send(result, message) })
+        }
+    }
+
+    private func send(_ result: Result<StoreImage, StoreError>, _ message: Message) {
+        guard !isStopped, let transport else { return }
+        let needed = message.snapshot?.metadata.index ?? 0
+        guard case .success(let image) = result, image.index >= needed, raft.term == message.term else {
+            if case .failure(let error) = result { report("cannot read the store for a snapshot", [("error", "\(error)")]) }
+            return snapshotSent(to: message.to, ok: false)
+        }
+        var message = message
+        message.snapshot = Snapshot(
+            metadata: SnapshotMetadata(index: image.index, term: image.term, confState: image.conf), data: image.document)
+        transport.sendSnapshot(message, database: image)
+    }
+
+    package func snapshotSent(to id: MemberID, ok: Bool) {
+        transfersUnderWay -= 1
+        transferGrace = loop.now + 30_000_000_000
+        if ok { report("sent database snapshot", [("remote-peer-id", "\(id)")]) } else { raft.reportUnreachable(id) }
+        raft.reportSnapshot(to: id, succeeded: ok)
+        loop.turnAgain()
+    }
+
+    // MARK: Receiving
+
+    package func receivedSnapshot(_ message: Message, _ database: ReceivedDatabase) {
+        guard !isStopped, let snapshot = message.snapshot else { return }
+        // A snapshot requested for a repair is obsolete once the member is running.
+        if message.context == Self.mendingMark || !raft.isWellFormed(message) { return discard(database) }
+        // Only one transfer at a time. The sender notices that this one is missing, and sends it again.
+        if isInstalling || received != nil { return discard(database) }
+        let kept: ReceivedDatabase =
+            switch database {
+            case .image: .image(path: directory.snap.imagePath(snapshot.metadata.index))
+            case .store: .store(folder: directory.receivedStore)
+            }
+        if kept != database {
+            do throws(DiskError) {
+                if case .store = kept { try Disk.removeFolder(kept.path) }
+                try Disk.rename(database.path, to: kept.path)
+                try Disk.syncDirectory(Disk.parent(of: kept.path))
+                if case .fail(let errno) = Failpoint.snapshotKept.hit() { throw DiskError("keep", kept.path, errno) }
+            } catch { return halt("cannot keep a received snapshot: \(error)") }
+        }
+        // Entries that wait behind a long one may change the members. Raft must not learn of that after the newer list in this snapshot.
+        finishApplying()
+        if isStopped { return }
+        received = (snapshot.metadata.index, kept)
+        raft.step(message)
+        if raft.installing != snapshot.metadata.index {
+            // The snapshot is of an earlier term, or contains nothing new.
+            received = nil
+            discard(kept)
+        }
+        loop.turnAgain()
+    }
+
+    /// Files that cannot be removed now are found at the next start.
+    private func discard(_ database: ReceivedDatabase) {
+        switch database {
+        case .image(let path): _ = unsafe unlink(path)
+        case .store(let folder): try? Disk.removeFolder(folder)
+        }
+    }
+
+    /// Called when Raft accepts the snapshot. This member's history begins there from now on.
+    func accept(_ snapshot: Snapshot) {
+        let metadata = snapshot.metadata
+        guard let (index, database) = received, index == metadata.index else {
+            return halt("the snapshot at \(metadata.index) came without its database")
+        }
+        received = nil
+        isInstalling = true
+        let conf = metadata.confState.encoded
+        report("applying snapshot", [("incoming-leader-snapshot-index", "\(metadata.index)")])
+        do throws(LogError) {
+            try saveReceived(
+                SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: conf))
+        } catch { return halt("\(error)") }
+        if case .fail(let errno) = Failpoint.snapshotMarked.hit() { return halt("\(DiskError("use", database.path, errno))") }
+        guard case .image(let path) = database else {
+            // Deferred to the next loop iteration, because Raft is still processing this one.
+            loop.schedule(after: 0) { [weak self] in
+                if let self, !isStopped { install(snapshot, database.path) }
+            }
+            return
+        }
+        let new = directory.store + ".new", sums = directory.storeHasSums
+        transfers.run(
+            loop,
+            { () -> Result<Void, ImageLoadError> in
+                do throws(ImageLoadError) {
+                    try ImageLoad.load(path, into: new, sums: sums)
+                    return .success(())
+                } catch { return .failure(error) }
+            },
+            { [weak self] result in
+                guard let self, !isStopped else { return }
+                if case .failure(let error) = result { return halt("cannot restore the received snapshot: \(error)") }
+                install(snapshot, new)
+                discard(database)
+            })
+    }
+
+    private func install(_ snapshot: Snapshot, _ new: String) {
+        let known = state.kv.currentRevision
+        state.kv.hide()
+        state.kv.endTurn()
+        store.cancelDefragmentation()
+        store.waitUntilCommitted()
+        let opened: LMDBStore
+        do {
+            try StoreSwap.swap(new: new, current: directory.store)
+            storeGeneration += 1
+            opened = try openStore(storeGeneration)
+            try core.install(makeState(opened), snapshot)
+        } catch { return halt("cannot restore the received snapshot: \(error)") }
+        store = opened
+        watchDisk()
+        setClock()
+        let waiting = core.batches.takeWaiters()
+        for waiter in compactionWaiters { respond(waiter.reply, .failure(EtcdError.timeout)) }
+        compactionWaiters = []
+        do throws(DiskError) { try StoreSwap.removeOld(directory.store) } catch {
+            report("cannot remove the replaced store", [("error", "\(error)")])
+        }
+        isInstalling = false
+        submitBatch(force: true)
+        isMembershipDirty = true
+        syncPeers()
+        hub.storeReplaced(known: known, by: state.kv)
+        quotas.reload(state.kv)
+        if state.membership.removed.contains(identity.member) {
+            onRemoved("the member has been permanently removed from the cluster")
+        }
+        onAlarmsChanged()
+        onPermissionsChanged()
+        for body in waiting { body() }
+        runConfirmedReads()
+        report("applied snapshot", [("current-applied-index", "\(state.appliedIndex)")])
+        loop.turnAgain()
+    }
+}
+
+/// Replaces the current store with one that was built beside it. At every moment one of the two stores, or the image, is complete.
+enum StoreSwap {
+    static func swap(new: String, current: String) throws(DiskError) {
+        try removeOld(current)
+        if Disk.exists(current) { try Disk.rename(current, to: current + ".old") }
+        try Disk.rename(new, to: current, .snapshotSwap)
+        try Disk.syncDirectory(Disk.parent(of: current))
+    }
+
+    /// Restores the old store after a crash between the two renames. The caller then checks for a pending replacement.
+    static func recover(_ current: String) throws(DiskError) {
+        guard !Disk.exists(current), Disk.exists(current + ".old") else { return }
+        try Disk.rename(current + ".old", to: current)
+        try Disk.syncDirectory(Disk.parent(of: current))
+    }
+
+    static func removeOld(_ current: String) throws(DiskError) { try Disk.removeFolder(current + ".old") }
+}

@@ -1,0 +1,635 @@
+// One running member: Raft, WAL, state machine and store, and the loop iteration that takes a request from proposal to response. The main
+// thread (loop 0) owns it and makes all calls. The logic that needs no threads, disk or clock is in `MemberCore`, which the simulator runs
+// too.
+//
+// This file has the state, proposing, the loop iteration and shutdown. The extensions beside it cover consensus, yield points, incremental
+// apply, reads, store batches, snapshot transfer and repair, peer callbacks and version compatibility.
+//
+//     propose -> (end of iteration) Raft -> WAL, peers -> committed -> apply in order -> responses, watch events
+//                                                                        \-> every 1,000 changes or 100 ms: batch to the store
+
+import Compatibility
+import Formats
+import GRPC
+import LMDB
+import Linux
+import MVCC
+import Primitives
+import Protobuf
+import Raft
+import RaftTransport
+import ReplicaCore
+import StateMachine
+import Telemetry
+import Transport
+import WAL
+
+package final class ReplicaServer {
+    package struct Settings: Sendable {
+        package var name = "default"
+        package var dataDirectory = ""
+        package var snapshotCount: UInt64 = 10_000
+        package var catchUpEntries: UInt64 = 5_000
+        package var quotaBytes: Int? = QuotaCost.defaultQuotaBytes
+        package var maxRequestBytes = 1_572_864
+        package var maxTxnOperations = 128
+        package var electionTimeout: UInt64 = 1_000_000_000
+        package var heartbeat: UInt64 = 100_000_000
+        package var batchInterval: UInt64 = 100_000_000
+        package var batchLimit = 1_000
+        package var progressInterval: UInt64 = 600_000_000_000
+        /// The etcd compatibility version; nil to follow the cluster version, or `joinedAt` until that is known.
+        package var level: Level?
+        package var joinedAt: ClusterVersion?
+        package var slowRequest: UInt64 = 300_000_000
+        package var slowApply: UInt64 = 100_000_000
+        package var preVote = true
+        package var strictReconfiguration = true
+        package var advancesFirstElection = true
+        package var leaseCheckpoints = false
+        /// A file outside the data directory that records what this member has acknowledged; empty for none.
+        package var promiseFile = ""
+        /// How long a client may stop reading a snapshot that it has requested.
+        package var snapshotPatience: UInt64 = 60_000_000_000
+
+        package init() {}
+
+        package var electionTicks: Int { max(2, Int(electionTimeout / heartbeat)) }
+
+        /// How long a proposal may wait: five seconds and two election timeouts.
+        package var requestTimeout: UInt64 { 5_000_000_000 + 2 * electionTimeout }
+    }
+
+    /// A request whose result somebody waits for.
+    struct Waiter {
+        var reply: Reply
+        var started: UInt64
+        var compactsTo: Int64 = 0
+    }
+
+    /// The size of one chunk of a large response; see `RangeOptions.weight`.
+    package static var largePieceWeight: Int { 256 << 10 }
+
+    typealias Proposal = WaitingProposals.Proposal
+
+    package let settings: Settings
+    package let identity: LogIdentity
+    package let loop: EventLoop
+    let directory: DataDirectory
+    let lock: DirectoryLock
+    package let log: DiskLog
+    let core: MemberCore
+    /// A snapshot from another member replaces the store, and the state with it.
+    package internal(set) var store: LMDBStore
+    package let hub: WatchHub
+    let makeState: (LMDBStore) throws(RestoreError) -> StateMachine
+    let openStore: (_ generation: Int) throws(StoreError) -> LMDBStore
+    /// Distinguishes the current store from replaced ones, whose reports are ignored.
+    var storeGeneration = 0
+
+    /// Nil in single-member tests.
+    package internal(set) var transport: PeerTransport?
+
+    /// Set by the client API, which clears it before it is deallocated.
+    package unowned var watches: (any WatchSink)?
+    package var server: GRPCServer?
+    package var onHalt: (String) -> Void = { _ in }
+    /// Called when this member has been removed from the cluster and must stop for good.
+    package var onRemoved: (String) -> Void = { _ in }
+    package var onAlarmsChanged: () -> Void = {}
+    package var onPermissionsChanged: () -> Void = {}
+    /// Completes access log records. `followExpiry` returns the reply that records the keys of an expired lease.
+    package var accessLog: (any AccessRecorder)?
+    package var followExpiry: () -> Reply = { .nobody }
+    /// Streams a large response: its encoded beginning, then the remainder. If nil, responses are encoded in full.
+    package var sendLarge: ((Reply, Bytes, AnswerRest) -> Void)?
+    package var onLeaderChanged: () -> Void = {}
+    package var onVersionChanged: () -> Void = {}
+    package var onCompacted: (Int64) -> Void = { _ in }
+    package var servePage: (PeerPage, @escaping (PeerPageAnswer) -> Void) -> Void = { _, answer in
+        answer(.error(503, "not ready"))
+    }
+    package var report: (String, [(String, String)]) -> Void = { _, _ in }
+    /// Logs a warning.
+    package var warn: (String, [(String, String)]) -> Void = { _, _ in }
+    /// Logs a message that has an ID in the journal.
+    package var journal: (LogLevel, JournalMessage, [(String, String)]) -> Void = { _, _, _ in }
+    package var metrics = MemberMetrics()
+    /// The metric families for durations. Plain counts are read from `metrics` on request.
+    package var families: ServerMetrics? {
+        didSet {
+            applyTimes = families.map { ApplyTimes($0.server) }
+            watchDisk()
+        }
+    }
+    var applyTimes: ApplyTimes?
+    /// The number of bytes written to the WAL since startup.
+    package var writtenLogBytes: Int { log.writtenBytes }
+    package var waitingProposals: Int { waiters.count }
+    package internal(set) var isStopped = false
+    /// The member stopped for a reason that a restart does not fix. An operator has to act.
+    package private(set) var needsHelp = false
+    /// The member was removed from the cluster and is about to stop.
+    package private(set) var isExpelled = false
+
+    /// The last heartbeat, in monotonic nanoseconds.
+    var lastTick: UInt64 = 0
+    private var isExpiringLeases = false
+    var lateHeartbeatTold: UInt64 = 0
+    var lastBreath: UInt64 = 0
+    var lastSignOfLife: UInt64 = 0
+    var isBreathing = false
+    var held: HeldBreath?
+    /// The entry that is being applied in slices.
+    package var longEntry: LongEntry?
+    /// Committed entries that wait while applying pauses, and the one before them.
+    var unapplied: (entries: ArraySlice<Entry>, after: LogIndex)?
+    /// The time that the current loop iteration spent on requests.
+    private(set) var requestsTook: UInt64 = 0
+    package var turns = TurnTimes()
+    package var windows = ReadWindows()
+    /// When the current compaction was accepted; 0 when there is none.
+    var compactionStarted: UInt64 = 0
+
+    // Proposals
+    /// Other members' proposals to remove this member while it leads; see `holdOwnRemoval`.
+    var heldRemovals: [Proposal] = []
+    var waiters: PendingProposals<Waiter>
+    var output: Bytes = []
+    package let quotas = PrefixQuotas()
+    var compactionWaiters: [(revision: Int64, reply: Reply, answer: Bytes)] = []
+    var defragmentationWaiters: [(DefragmentationError?) -> Void] = []
+
+    // Consensus
+    package internal(set) var leaderSince: UInt64 = 0
+    /// Since when there has been no leader, in monotonic nanoseconds; 0 while there is one.
+    package internal(set) var leaderlessSince: UInt64
+    /// Requests that began before this time were offered to earlier leaders.
+    var formerOffered: UInt64 = 0
+    var lastTicket: WriteTicket = 0
+    package var lastSync = SyncTime()
+    var slowRequestLimit = SlowRequestLimit()
+    var syncStarted: UInt64 = 0
+    var syncPolicy = SyncPolicy()
+    /// Long reads are in progress, so the main thread has work to do while the WAL syncs.
+    package var hasLongReads = false
+    /// The moving average of sync times in nanoseconds, and when it was last reported as too high.
+    var usualSync: UInt64 = 0
+    var slowDiskTold: UInt64 = 0
+    /// When refused writes were last reported.
+    var backlogTold: UInt64 = 0
+    var isMembershipDirty = true
+    var connectedPeers: [MemberID] = []
+
+    var readIDs: RequestIDs
+
+    // Store
+    var submitTimer: TimerID?
+    let snapshots: LogSnapshots
+    /// A .snap file must cover this entry soon, however few entries there were since the last file; see `snapshotNeeded`.
+    var snapshotNeededAt: LogIndex = 0
+    /// The last entry in a form that crashes 3.7 members.
+    var legacyIndex: LogIndex
+    var quotaAlarmProposed = false
+    /// Whether this member is a candidate.
+    var stands = false
+    private(set) var remembrance: Remembrance!
+    private var beats = 0
+
+    // Transfers
+    package let transfers = Worker(name: "transfers")
+    /// Until this time (monotonic) the log is not shortened, because a member that has just received a store needs the following
+    /// entries.
+    var transferGrace: UInt64 = 0
+    var transfersUnderWay = 0
+    var received: (index: LogIndex, database: ReceivedDatabase)?
+    package internal(set) var isInstalling = false
+
+    init(opened: OpenedMember, loop: EventLoop, settings: Settings) {
+        self.settings = settings
+        self.loop = loop
+        identity = opened.identity
+        store = opened.store
+        log = opened.log
+        directory = opened.directory
+        lock = opened.lock
+        makeState = opened.makeState
+        openStore = opened.openStore
+        legacyIndex = opened.restart.entries.last { $0.isLegacy }?.index ?? 0
+        snapshots = LogSnapshots(
+            opened.log, opened.directory.snap, every: settings.snapshotCount, lastIndex: opened.snapshotIndex,
+            indexes: opened.snapshotIndexes, bytesRead: opened.restart.entries.reduce(0) { $0 + $1.weight })
+        hub = WatchHub(seed: Linux.Clock.monotonic())
+        let milliseconds = Linux.Clock.wall() / 1_000_000
+        waiters = PendingProposals(ids: RequestIDs(member: opened.identity.member, startMilliseconds: milliseconds))
+        readIDs = RequestIDs(member: opened.identity.member, startMilliseconds: milliseconds + (1 << 30))
+        var raftSettings = Raft.Settings(id: opened.identity.member)
+        raftSettings.electionTicks = settings.electionTicks
+        raftSettings.preVote = settings.preVote
+        core = MemberCore(
+            RaftNode(settings: raftSettings, seed: Linux.Clock.wall() ^ opened.identity.member.rawValue, restart: opened.restart),
+            opened.state, silentAfter: opened.silentAfter)
+        leaderlessSince = loop.now
+        remembrance = Remembrance(self, silentAfter: opened.silentAfter)
+        loop.atEndOfTurn { [unowned self] in turn() }
+        opened.breather.pause = { [unowned self] in breathe() }
+        var diskWaits = DiskWaits()
+        opened.breather.lookAtDisk = { diskWaits.hasNew(turn: loop.turns) }
+        watchTurns()
+        setClock()
+    }
+
+    package var state: StateMachine {
+        @inline(__always) get { core.state }
+    }
+    package var raft: RaftNode {
+        @inline(__always) _read { yield core.raft }
+        @inline(__always) _modify { yield &core.raft }
+    }
+    /// Whether this leader has applied an entry of its own term. Only then does it know what is committed, and may it decide about
+    /// leases.
+    package var leadsForSure: Bool { core.leadsForSure }
+    /// The last entry that is durable in the store.
+    package var storedIndex: LogIndex { core.batches.storedIndex }
+
+    /// The etcd compatibility version that this member presents to clients and peers.
+    package var level: Level {
+        if let level = settings.level { return level }
+        return (state.membership.version ?? settings.joinedAt).map { Level.least(for: $0) } ?? .usual
+    }
+    package var serverVersion: String { "\(level.release)" }
+
+    package var term: Term { raft.term }
+    package var committed: LogIndex { raft.commitIndex }
+    package var leader: MemberID { raft.leader }
+    package var isLeader: Bool { raft.isLeader }
+    package var isLearner: Bool { raft.isLearner }
+    package var hasLeader: Bool { raft.leader != .none }
+    package var peerStatus: [RaftNode.PeerStatus] { raft.peerStatus }
+    package var raftRole: Raft.Role { raft.role }
+    package var vote: MemberID { raft.vote }
+    /// Whether the member is fenced after losing data: it neither votes nor campaigns.
+    package var isSilent: Bool { raft.silentAfter != nil }
+
+    /// Why this member cannot recover lost data; nil when it can, or when nothing was lost.
+    package var lossForGood: String? {
+        guard isAlone, let term = raft.silentAfter else { return nil }
+        return
+            "\(settings.dataDirectory) is older than what this member has acknowledged in term \(term); it ends at entry \(raft.lastIndex)."
+            + " It is the only voter, so no other member has the missing data. Restore the newest data or, to accept the loss of the "
+            + "later writes: rm -f \(settings.promiseFile) \(directory.silenceFile)"
+    }
+
+    /// Whether this member is the only voter, in which case nothing was acknowledged that it has not applied.
+    var isAlone: Bool { raft.isOnlyVoter }
+
+    /// Starts to take part in the cluster. `transport` must be connected already.
+    package func start(_ transport: PeerTransport?) {
+        self.transport = transport
+        syncPeers()
+        quotas.reload(state.kv)
+        // Apply the committed entries first, including a new cluster's member list, because they determine the voters.
+        driveToTheEnd()
+        if isStopped { return }
+        remembrance.begin()
+        if isAlone {
+            raft.campaign()
+        } else if settings.advancesFirstElection {
+            // When a whole cluster starts, nobody has led for a while, so there is no need to wait the full time. Pre-vote keeps
+            // this from disturbing an existing leader.
+            for _ in 0..<max(0, settings.electionTicks - 3) { raft.tick() }
+        }
+        tick()
+        loop.turnAgain()
+    }
+
+    // MARK: Proposing
+
+    /// Proposes a request. The reply receives the encoded answer or an error.
+    package func propose(
+        _ request: some LoggedMessage, identity who: Identity = .anonymous, compactsTo: Int64 = 0, _ reply: Reply
+    ) {
+        propose(type(of: request).requestKind, request.encoded().rawSpan, who, compactsTo, reply)
+    }
+
+    /// The same for a request whose bytes have been checked.
+    package func propose(_ request: borrowing CheckedRequest, identity who: Identity, _ reply: Reply) {
+        request.withBody { propose(request.kind, $0, who, 0, reply) }
+    }
+
+    /// `onlyIn`: the term of a leader's own proposal, which is void in any other term.
+    private func propose(
+        _ kindField: UInt32, _ body: RawSpan, _ who: Identity, _ compactsTo: Int64, _ reply: Reply, onlyIn term: Term = 0
+    ) {
+        guard !isStopped, !isExpelled else { return respond(reply, .failure(EtcdError.stopped)) }
+        if let backlog { return refuse(reply, backlog) }
+        if case .fail = Failpoint.memberPropose.hit() { return respond(reply, .failure(EtcdError.timeout)) }
+        let now = loop.now
+        var id: UInt64
+        if case .nobody = reply {
+            id = waiters.anonymousID()
+        } else {
+            id = waiters.add(
+                Waiter(reply: reply, started: now, compactsTo: compactsTo), deadline: now &+ settings.requestTimeout)
+        }
+        var header = RequestHeader()
+        header.id = id
+        if !who.user.isEmpty {
+            header.username = AnyText(who.user)
+            header.authRevision = who.authRevision
+        }
+        var data: Bytes = []
+        data.reserveCapacity(body.byteCount + 32)
+        InternalRaftRequest.append(to: &data, header: header, kindField: kindField, body: body)
+        guard data.count <= settings.maxRequestBytes else {
+            _ = waiters.take(id)
+            return respond(reply, .failure(EtcdError.requestTooLarge))
+        }
+        core.proposals.add(Proposal(data: data, started: now, onlyIn: term))
+    }
+
+    package func propose(_ change: RaftPB.ConfChange) { proposeEntry(kind: .confChange, change.encoded()) }
+
+    /// Proposes an entry in the older form, for releases that do not know the request yet.
+    package func propose(_ entry: LegacyEntry) { proposeEntry(kind: .normal, entry.data) }
+
+    private func proposeEntry(kind: Entry.Kind, _ data: Bytes) {
+        guard !isStopped else { return }
+        core.proposals.add(Proposal(kind: kind, data: data, started: loop.now))
+    }
+
+    /// Returns an id for an entry that is created elsewhere, whose result `reply` waits for.
+    package func registerID(_ reply: Reply) -> UInt64 {
+        waiters.add(Waiter(reply: reply, started: loop.now), deadline: loop.now &+ settings.requestTimeout)
+    }
+
+    package func respond(_ reply: Reply, _ result: Result<Bytes, GRPCStatus>) {
+        switch reply {
+        case .nobody: break
+        case .body(let body): body(result)
+        case .pieces(let taker): taker.whole(result)
+        case .call(let call):
+            switch result {
+            case .success(let bytes): server?.reply(call, bytes)
+            case .failure(let status): server?.finish(call, status)
+            }
+        case .noted(let call, let note):
+            accessLog?.end(note, result)
+            respond(.call(call), result)
+        case .told(let call):
+            call.end(result)
+            respond(call.reply, result)
+        }
+    }
+
+    // MARK: The loop iteration
+
+    private func turn() {
+        guard !isStopped else { return }
+        requestsTook = setClock() &- loop.now
+        turns.note("requests", requestsTook)
+        core.proposals.offer(to: &core.raft)
+        askForReads()
+        drive()
+        guard !isStopped else { return }
+        remembrance.noteElection()
+        submitBatch(force: false)
+        compactSlice()
+        windows.show(self)
+        catchUpSlice()
+        state.kv.endTurn()
+    }
+
+    /// Returns the monotonic time.
+    @discardableResult
+    package func setClock() -> UInt64 {
+        let wall = Linux.Clock.wall(), now = Linux.Clock.monotonic()
+        state.clock = ApplyClock(now: Nanoseconds(now), unixTime: Int64(wall / 1_000_000_000))
+        return now
+    }
+
+    // MARK: Time
+
+    /// Called at every heartbeat. Drives consensus, expires leases, and fails requests that have waited too long.
+    private func tick() {
+        guard !isStopped else { return }
+        setClock()
+        // Followers that do not hear from the leader for too long elect another one.
+        if raft.isLeader, !isAlone, lastTick > 0, loop.now > lastTick, loop.now &- lastTick > 2 * settings.heartbeat {
+            metrics.lateHeartbeats += 1
+            noteLateHeartbeat(by: loop.now &- lastTick &- 2 * settings.heartbeat)
+        }
+        lastTick = loop.now
+        raft.tick()
+        beats += 1
+        remembrance.tick(isSecond: beats % max(1, Int(1_000_000_000 / settings.heartbeat)) == 0)
+        let now = loop.now
+        for waiter in waiters.expire(now: now) {
+            metrics.proposalsFailed += 1
+            respond(waiter.reply, .failure(timeoutReason(started: waiter.started)))
+        }
+        releaseRemovals()
+        forgetLegacyEntries()
+        noteDowngrade()
+        core.proposals.expire(before: now - min(now, settings.requestTimeout))
+        expireReads(now)
+        if !isExpiringLeases { expireLeases() }
+        checkpointLeases()
+        loop.schedule(after: settings.heartbeat) { [weak self] in self?.tick() }
+    }
+
+    /// Why a request was not decided in time.
+    func timeoutReason(started: UInt64) -> GRPCStatus {
+        let grace = 2 * settings.electionTimeout
+        if leaderSince > 0, started < leaderSince, started &+ grace > leaderSince { return EtcdError.timeoutDueToLeaderFail }
+        guard let transport else { return EtcdError.timeout }
+        func isConnected(_ id: MemberID) -> Bool {
+            if id == identity.member { return true }
+            guard let since = transport.activeSince(id) else { return false }
+            return since <= started
+        }
+        if raft.isLeader {
+            if !raft.confState.hasQuorum(isConnected) { return EtcdError.timeoutDueToConnectionLost }
+        } else if raft.leader != .none, !isConnected(raft.leader) {
+            return EtcdError.timeoutDueToConnectionLost
+        }
+        return EtcdError.timeout
+    }
+
+    /// If many leases expire at once, this continues in slices after each loop iteration.
+    private func expireLeases() {
+        guard !isStopped else { return }
+        for lease in core.takeExpiredLeases(max: 64) { revoke(expired: lease) }
+        isExpiringLeases = leadsForSure && state.lessor.isBehind
+        guard isExpiringLeases else { return }
+        loop.afterTurn { [weak self] in
+            self?.expireLeases()
+            // Revocations are proposed in a loop iteration.
+            self?.loop.turnAgain()
+        }
+    }
+
+    private func revoke(expired lease: LeaseID) {
+        var request = LeaseRevokeRequest()
+        request.id = lease.rawValue
+        metrics.leasesExpired += 1
+        propose(RequestKind.leaseRevoke, request.encoded().rawSpan, rootIdentity, 0, followExpiry(), onlyIn: raft.term)
+    }
+
+    /// The server's own requests pass all permission checks.
+    package var rootIdentity: Identity {
+        state.auth.isEnabled ? Identity(user: Bytes("root".utf8), authRevision: state.auth.revision) : .anonymous
+    }
+
+    /// See `MemberCore.renew` for when the result may be sent to a client.
+    package func renew(_ lease: LeaseID, isCounted: Bool = true) -> Lessor.Renewal {
+        let renewal = core.renew(lease, now: Nanoseconds(loop.now), isCounted: isCounted)
+        // Otherwise the next leader would continue with the remaining time from before this renewal.
+        if case .renewed(_, clearCheckpoint: true) = renewal { proposeCheckpoints([(lease, 0)]) }
+        return renewal
+    }
+
+    /// Called when a renewal arrives whose response has to wait, so that the lease does not expire meanwhile.
+    package func extend(_ lease: LeaseID) { _ = renew(lease, isCounted: false) }
+
+    private func checkpointLeases() {
+        if settings.leaseCheckpoints, leadsForSure { proposeCheckpoints(state.lessor.takeCheckpoints(now: state.clock.now)) }
+    }
+
+    private func proposeCheckpoints(_ due: [(id: LeaseID, remainingTTL: Int64)]) {
+        guard !due.isEmpty else { return }
+        var request = LeaseCheckpointRequest()
+        request.checkpoints = due.map { LeaseCheckpoint(id: $0.id.rawValue, remainingTTL: $0.remainingTTL) }
+        propose(RequestKind.leaseCheckpoint, request.encoded().rawSpan, .anonymous, 0, .nobody, onlyIn: raft.term)
+    }
+
+    // MARK: Quota
+
+    func quotasChanged() {
+        report("quotas by prefix changed", [("count", "\(quotas.quotas.count)")])
+        for prefix in quotas.ignored.prefix(8) {
+            warn(
+                "a quota is not enforced: its limit is not a number of bytes, or there are too many quotas",
+                [("prefix", AccessKeyText.text(prefix)), ("most", "\(PrefixQuotas.countMax)")])
+        }
+    }
+
+    /// Compares the quota with the bytes in use, so freed pages count as free space without a defragmentation. Pages pinned by an open read
+    /// do not, because the file grows by that much.
+    package func hasRoom(for cost: Int) -> Bool {
+        QuotaCost.fits(cost: cost, allocatedBytes: store.usedBytes + store.pinnedBytes, quota: settings.quotaBytes)
+    }
+
+    /// Raises the NOSPACE alarm for this member.
+    package func raiseNoSpace() {
+        let own = identity.member.rawValue
+        guard !quotaAlarmProposed, !state.alarms.list(.nospace).contains(where: { $0.member == own }) else { return }
+        quotaAlarmProposed = true
+        var request = AlarmRequest()
+        request.action = .activate
+        request.memberID = own
+        request.alarm = .nospace
+        propose(
+            request,
+            .body { [weak self] result in
+                // The alarm may have been lost with a leader. The next request that does not fit raises it again.
+                if case .failure = result { self?.quotaAlarmProposed = false }
+            })
+    }
+
+    /// Called after a write, because several writes that fit on their own may together have exceeded the quota. Nothing else raises
+    /// the alarm, so after it was disarmed it stays off until the next write.
+    func checkQuota() {
+        guard !quotaAlarmProposed, settings.quotaBytes != nil, !state.alarms.isOutOfSpace else { return }
+        if !hasRoom(for: 1) { raiseNoSpace() }
+    }
+
+    // MARK: Shutdown
+
+    /// Stops the member, because it must not acknowledge anything any more. Either the disk has failed, or the log contains
+    /// something that it cannot apply.
+    func halt(_ reason: String) {
+        guard !isStopped else { return }
+        if isBreathing {
+            // Clients are failed when the current long work is done.
+            if held == nil { held = HeldBreath() }
+            held?.halt = reason
+            return
+        }
+        isStopped = true
+        failEverybody()
+        onHalt(reason)
+    }
+
+    /// A committed entry cannot be applied.
+    func halt(_ reason: HaltReason) {
+        needsHelp = true
+        halt("\(reason)")
+    }
+
+    /// Fails waiting requests and rejects new ones, because peers ignore a removed member and they would never complete.
+    func expel() {
+        isExpelled = true
+        failEverybody()
+    }
+
+    private func failEverybody() {
+        state.kv.hide()
+        for waiter in waiters.takeAll() { respond(waiter.reply, .failure(EtcdError.stopped)) }
+        failReads(EtcdError.stopped)
+    }
+
+    /// The member that could lead instead of `leader`: this one, or else the voter that has been connected longest.
+    package func successor(of leader: MemberID, except other: MemberID = .none) -> MemberID? {
+        let voters = raft.confState.voters.filter { $0 != leader && $0 != other }
+        if voters.contains(identity.member) { return identity.member }
+        guard let transport else { return nil }
+        return voters.filter { transport.activeSince($0) != nil }
+            .min { transport.activeSince($0) ?? .max < transport.activeSince($1) ?? .max }
+    }
+
+    /// Hands the leadership over before a planned stop, if another member can take it. Calls `done` then, or after a while.
+    package func handOver(_ done: @escaping () -> Void) {
+        guard raft.isLeader, !isAlone, !isStopped, !isExpelled, let target = successor(of: identity.member) else { return done() }
+        report("leadership transfer starting", [("current-leader-member-id", "\(identity.member)"), ("transferee-member-id", "\(target)")])
+        raft.transferLeader(to: target)
+        loop.turnAgain()
+        let deadline = loop.now + settings.requestTimeout
+        func look() {
+            // Waits until the next leader is known, so that requests that arrive meanwhile can be forwarded.
+            guard raft.isLeader || raft.leader == .none, !isStopped, loop.now < deadline else { return done() }
+            loop.schedule(after: settings.heartbeat / 2, look)
+        }
+        look()
+    }
+
+    /// Writes what is left and releases the disk. Nothing is served after this.
+    package func stop() {
+        guard !isStopped else { return }
+        driveToTheEnd()
+        transport?.flush()
+        do throws(LogError) { try log.sync() } catch { report("cannot write the log while stopping", [("error", "\(error)")]) }
+        submitBatch(force: true)
+        isStopped = true
+        transport?.stop()
+        failEverybody()
+        state.kv.endTurn()
+        for done in defragmentationWaiters { done(.cancelled) }
+        defragmentationWaiters = []
+        store.cancelDefragmentation()
+        store.waitUntilCommitted()
+        guard log.failure == nil, store.failure == nil else { return }
+        saveIndex()
+        lock.leaveInOrder()
+    }
+
+    private func saveIndex() {
+        state.batchCommitted(store.committedBatch)
+        guard state.kv.isIndexWorthSaving, !state.hasBatch else { return }
+        // At least as much space stays free for others.
+        guard let free = DiskSpace.freeBytes(store.path), free >= 2 * UInt64(state.kv.indexAllocatedBytes) else { return }
+        do throws(StoreError) { try store.saveIndex(state.saveIndex) } catch {
+            warn("cannot save the index, so the next start reads the whole store", [("error", "\(error)")])
+        }
+    }
+}

@@ -1,0 +1,79 @@
+// The destination of a response, and the caller's credentials. Services know neither gRPC nor HTTP: a call over either, or from inside the
+// server (an election, a lock, a health check), is a `Reply`.
+
+import GRPC
+import MVCC
+import Primitives
+import StateMachine
+import Transport
+
+package enum Reply {
+    case call(Call)
+    /// A gRPC call with an open access log record. A separate case, because allocating an interceptor would cost as much as logging.
+    case noted(Call, AccessNote)
+    case body((Result<Bytes, GRPCStatus>) -> Void)
+    case pieces(PieceTaker)
+    case nobody
+    /// Another reply, wrapped by an interceptor that observes its completion.
+    case told(any ToldCall)
+
+    /// The underlying gRPC call, if any.
+    package var call: Call? {
+        switch self {
+        case .call(let call), .noted(let call, _): call
+        case .told(let told): told.reply.call
+        case .body, .pieces, .nobody: nil
+        }
+    }
+
+    /// Notifies the interceptors that a large response has started, or has failed to. The client may take minutes to read the remainder.
+    package func began(_ log: (any AccessRecorder)?, answerBytes: Int, _ failure: GRPCStatus?) {
+        switch self {
+        case .noted(_, let note): log?.end(note, answerBytes: answerBytes, failure)
+        case .told(let told):
+            told.tellAll { $0.end(answerBytes: answerBytes, failure) }
+            told.target.began(log, answerBytes: answerBytes, failure)
+        case .call, .body, .pieces, .nobody: break
+        }
+    }
+}
+
+/// A destination that can receive a large range in chunks. A class, to keep `Reply` small: replies are copied on every write.
+package final class PieceTaker {
+    let whole: (Result<Bytes, GRPCStatus>) -> Void
+    /// Receives the encoded beginning and a cursor for the remainder.
+    package let rest: (Bytes, AnswerRest) -> Void
+
+    package init(_ whole: @escaping (Result<Bytes, GRPCStatus>) -> Void, rest: @escaping (Bytes, AnswerRest) -> Void) {
+        self.whole = whole
+        self.rest = rest
+    }
+}
+
+/// What the transport knows about the caller.
+package struct Caller {
+    package var token: Bytes?
+    /// The common name of a verified client certificate.
+    package var commonName: String?
+    package var requiresLeader = false
+    /// The call came through the JSON gateway, where certificates do not identify a user.
+    package var isGateway = false
+    /// The call itself. Only the gateway sets it, because its replies do not contain it.
+    package var call: Call?
+    /// The `traceparent` header of a gateway call. For gRPC calls it is read from the call's metadata.
+    package var traceParent: Bytes?
+    /// The user when the call began. Calls that wait, for a lock or a leadership, outlive the tokens they came with.
+    package var user: Bytes?
+    /// The call is the server's own health check, which needs no permissions.
+    package var isInternal = false
+
+    package init() {}
+
+    package static let plain = Caller()
+
+    package static let inner: Caller = {
+        var caller = Caller()
+        caller.isInternal = true
+        return caller
+    }()
+}
