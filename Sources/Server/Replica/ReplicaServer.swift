@@ -305,7 +305,7 @@ package final class ReplicaServer {
 
     // MARK: Proposing
 
-    /// Proposes a request. The reply receives the encoded answer or an error.
+    /// Proposes a request. The reply receives the encoded response or an error.
     package func propose(
         _ request: some LoggedMessage, identity who: Identity = .anonymous, compactsTo: Int64 = 0, _ reply: Reply
     ) {

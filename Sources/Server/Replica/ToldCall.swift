@@ -40,5 +40,4 @@ extension ToldCall {
         case .failure(let status): end(answerBytes: 0, status)
         }
     }
-
 }

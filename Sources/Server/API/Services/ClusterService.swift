@@ -190,5 +190,4 @@ package final class ClusterService {
         message.context = entry.context
         member.propose(message)
     }
-
 }

@@ -223,5 +223,4 @@ package final class KVService {
             waiters.refuse(error, message, reply, isSettled) { [unowned self] in txn(caller, $0, reply, isSettled: true) }
         }
     }
-
 }

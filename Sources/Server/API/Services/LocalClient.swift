@@ -35,7 +35,7 @@ final class LocalClient {
     /// The errors of elections and locks have no codes of their own.
     static func asUnknown(_ status: GRPCStatus) -> GRPCStatus { GRPCStatus(.unknown, status.message) }
 
-    /// Calls a unary method as `caller`, and returns the decoded answer or the error.
+    /// Calls a unary method as `caller`, and returns the decoded response or the error.
     func call<Request: WireMessage, Response: WireMessage>(
         _ method: String, _ request: Request, _ caller: Caller, _ type: Response.Type,
         _ done: @escaping (Result<Response, GRPCStatus>) -> Void

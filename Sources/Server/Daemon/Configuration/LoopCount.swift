@@ -14,5 +14,4 @@ package enum LoopCount {
         if wanted > 0 { return min(Int(clamping: wanted), most) }
         return processors < 4 ? 1 : processors < 8 ? 2 : 3
     }
-
 }

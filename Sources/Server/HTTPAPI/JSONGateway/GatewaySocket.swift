@@ -2,7 +2,7 @@
 // connection. Each message from the client holds one or several request objects; each line of the response is a text message. This
 // serves clients that cannot read a response while still writing the request, mainly browsers.
 //
-//     handshake -> open --messages--> service, answers --> close 1000
+//     handshake -> open --messages--> service, replies --> close 1000
 //                    |--- what breaks the protocol ------> close 1002, 1007, 1009
 //                    |--- the client leaves -------------> cancelled
 //
