@@ -9,7 +9,7 @@ public struct ClientConfiguration: Sendable {
     public struct TLS: Sendable {
         /// The CA that signed the servers' certificates; nil uses the system's.
         public var trustedCA: String?
-        /// The certificate for servers that ask for one.
+        /// The client certificate, for servers that require one.
         public var certificate: String
         public var key: String
         /// The name for which the servers' certificates must be valid, if it is not the endpoint's host.
@@ -29,7 +29,7 @@ public struct ClientConfiguration: Sendable {
         }
     }
 
-    /// A user of the cluster's own authentication.
+    /// A user name and password for etcd's built-in authentication.
     public struct Credentials: Sendable {
         public var user: String
         public var password: String
@@ -47,25 +47,25 @@ public struct ClientConfiguration: Sendable {
     public var credentials: Credentials?
     /// A token that was issued elsewhere, such as a JWT, instead of ``credentials``.
     public var token: String?
-    /// The timeout of calls that name none; nil means no limit. Calls that wait (locks, elections, streams) have none.
+    /// The default timeout of calls; nil means no limit. It does not apply to calls that wait (locks, elections, streams).
     public var timeout: Duration?
-    /// The limit from the first packet until the server speaks HTTP/2.
+    /// The time limit for connecting, from the first packet to the server's first HTTP/2 frame.
     public var connectTimeout: Duration = .seconds(2)  // zero: no limit
     /// How long a call without a timeout waits when no endpoint can be reached.
     public var connectionWait: Duration = .seconds(10)
-    /// A connection with calls in flight is probed after this much silence. Less than ten seconds counts as ten, because servers
-    /// refuse to be probed more often than every five.
+    /// A connection with calls in flight is pinged after this long without incoming data. Values below ten seconds are raised to ten,
+    /// because servers reject pings that come more often than every five.
     public var keepaliveInterval: Duration = .seconds(10)
     package var keepaliveFloor: Duration = .seconds(10)
-    /// A probe without an answer for this long ends the connection.
+    /// A connection is closed if a keep-alive ping is not acknowledged within this time.
     public var keepaliveTimeout: Duration = .seconds(6)
-    /// The shortest and the longest pause before connecting again. The pause grows by a factor of 1.6 and varies by a fifth.
+    /// The minimum and maximum reconnect backoff. The delay grows by a factor of 1.6 per failure, with 20 % jitter.
     public var reconnectDelay: ClosedRange<Duration> = .milliseconds(50) ... .seconds(5)
-    /// The largest request. Servers have a limit of their own.
+    /// The maximum size of a request in bytes. Servers have their own limit.
     public var sendBytesMax = 2 << 20
-    /// The largest answer.
+    /// The maximum size of a response in bytes.
     public var receiveBytesMax = Int(Int32.max)
-    /// With several endpoints, ask each for its health and prefer those that serve.
+    /// With several endpoints, watch the gRPC health service of each and prefer those that are serving.
     public var checksHealth = true
     /// The seed of the jitter, for repeatable tests.
     package var seed: UInt64?

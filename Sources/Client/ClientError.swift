@@ -1,18 +1,17 @@
-// The one error type of all calls. It has the code and the exact text of the server, or those that a gRPC client gives when it
-// could not even send the request.
+// The error type of all calls. It has the server's code and exact text or, if the request could not be sent, those of Go's gRPC client.
 
 import GRPC
 import TLS
 
 /// Why a call to the cluster failed.
 ///
-/// ``code`` tells a program what it can do next. ``message`` is the server's exact text, the same that other etcd clients show.
+/// Use ``code`` to decide what to do next. ``message`` is the server's exact text, the same that other etcd clients show.
 ///
 ///     do {
 ///         try await client.put("app/config", "new")
 ///     } catch {
 ///         switch error.code {
-///         case .unavailable, .deadlineExceeded: print("no answer; it is not known whether the value was written")
+///         case .unavailable, .deadlineExceeded: print("no response; it is not known whether the value was written")
 ///         case .permissionDenied: print("not allowed")
 ///         default: print(error)
 ///         }
@@ -30,7 +29,7 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
         public static let cancelled = Code(number: 1)
         public static let unknown = Code(number: 2)
         public static let invalidArgument = Code(number: 3)
-        /// The time for the call is over. A change may have been made nevertheless.
+        /// The deadline passed. A write may have been applied nevertheless.
         public static let deadlineExceeded = Code(number: 4)
         public static let notFound = Code(number: 5)
         public static let alreadyExists = Code(number: 6)
@@ -42,7 +41,7 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
         public static let outOfRange = Code(number: 11)
         public static let unimplemented = Code(number: 12)
         public static let `internal` = Code(number: 13)
-        /// No member could answer. Reads have been repeated; a change may have been made.
+        /// No member could serve the call. Reads have already been retried; a write may have been applied.
         public static let unavailable = Code(number: 14)
         public static let dataLoss = Code(number: 15)
         public static let unauthenticated = Code(number: 16)
@@ -55,9 +54,9 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
     public var code: Code
     /// The server's text, unchanged.
     public var message: String
-    /// More information for people: the last failure to connect, or the failure that was being retried. May be empty.
+    /// Diagnostic detail: the last connection failure, or the failure that was being retried. May be empty.
     public var detail: String
-    /// The endpoint that answered; empty when none did.
+    /// The endpoint that responded; empty if none did.
     public var endpoint: String
 
     public init(code: Code, message: String, detail: String = "", endpoint: String = "") {

@@ -36,11 +36,11 @@ extension Blob: CustomStringConvertible {
     public var description: String { text }
 }
 
-/// The keys that a request is about.
+/// The keys that a request applies to.
 public struct KeyRange: Hashable, Sendable {
     /// The first key.
     public let start: Blob
-    /// The first key after the range. Nil for a single key, a zero byte for no end.
+    /// The exclusive end of the range. Nil for a single key; a single zero byte means unbounded.
     let end: Blob?
 
     private init(_ start: Blob, _ end: Blob?) {
@@ -64,7 +64,7 @@ public struct KeyRange: Hashable, Sendable {
         return KeyRange(prefix, Blob([0]))
     }
 
-    /// All keys from `start` up to `end`, without `end` itself.
+    /// All keys from `start` (inclusive) to `end` (exclusive).
     public static func from(_ start: Blob, upTo end: Blob) -> KeyRange { KeyRange(start, end) }
 
     /// `start` and all keys after it.

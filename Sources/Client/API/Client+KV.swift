@@ -6,13 +6,12 @@ import Protobuf
 extension Client {
     /// Writes a value.
     ///
-    /// The client does not repeat a write whose answer was lost: after an error with the code `unavailable` or `deadlineExceeded`
-    /// nobody knows whether the value was written. To be sure, read the key, or write in a ``Transaction`` that checks the previous
-    /// state.
+    /// The client does not retry a write whose response was lost. After an `unavailable` or `deadlineExceeded` error, the write may or may
+    /// not have been applied. To find out, read the key, or write in a ``Transaction`` that checks the previous state.
     ///
     /// - Parameters:
     ///   - lease: The key is deleted when this lease ends.
-    ///   - returningPrevious: Return the pair as it was before.
+    ///   - returningPrevious: Return the key-value pair from before the write.
     ///   - timeout: Replaces the timeout of the configuration.
     @discardableResult
     public func put(
@@ -26,8 +25,8 @@ extension Client {
     ///
     /// - Parameters:
     ///   - revision: Read the key as it was at this revision. Nil: as it is now.
-    ///   - serializable: Let the member answer without asking the others. This is faster and works without a majority, but the
-    ///     value may be out of date.
+    ///   - serializable: Read from one member's local state, without confirming it with a quorum. This is faster and works
+    ///     without a quorum, but the value may be stale.
     public func get(
         _ key: Blob, at revision: Int64? = nil, serializable: Bool = false, timeout: Duration? = nil
     ) async throws(ClientError) -> KeyValuePair? {
@@ -67,7 +66,7 @@ extension Client {
         return DeleteResult(try await kv.deleteRange(request, options(timeout)))
     }
 
-    /// Deletes the history before a revision. Reads and watches that need it fail afterwards.
+    /// Compacts the history before a revision. Reads and watches of earlier revisions fail afterwards.
     ///
     /// - Parameter physical: Wait until the space can be reused.
     public func compact(before revision: Int64, physical: Bool = false, timeout: Duration? = nil) async throws(ClientError) {
@@ -80,7 +79,7 @@ extension Client {
     ///         for pair in page.pairs { print(pair.key, pair.value) }
     ///     }
     ///
-    /// Throws if that revision is compacted before the end.
+    /// Throws if that revision is compacted before the last page has been read.
     public func pages(of range: KeyRange, size: Int = 1000, at revision: Int64? = nil) -> Pages {
         Pages(client: self, range: range, size: size, revision: revision)
     }

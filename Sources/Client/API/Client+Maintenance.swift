@@ -25,10 +25,10 @@ public struct ClusterMember: Hashable, Sendable {
 public struct ServerStatus: Sendable {
     public var memberID: UInt64
     public var version: String
-    /// The leader that this server knows; 0 if it knows none.
+    /// The ID of the leader according to this server; 0 if it has no leader.
     public var leaderID: UInt64
     public var revision: Int64
-    /// The size of the store on disk, and the part of it that is in use.
+    /// The size of the database file in bytes.
     public var storeBytes: Int64
     public var storeBytesInUse: Int64
     public var raftTerm: UInt64
@@ -41,10 +41,10 @@ public struct ServerStatus: Sendable {
     public var isLeader: Bool { leaderID != 0 && leaderID == memberID }
 }
 
-/// A problem that keeps the cluster from working normally.
+/// A cluster-wide alarm, which restricts the cluster until it is disarmed.
 public struct Alarm: Hashable, Sendable {
     public enum Kind: Hashable, Sendable {
-        /// The store is full, and writes are refused.
+        /// The storage quota is exceeded, and writes are rejected.
         case noSpace
         /// A member's data differs from the others'.
         case corrupt
@@ -101,14 +101,14 @@ extension Client {
         _ = try await cluster.memberUpdate(MemberUpdateRequest(id: id, peerURLs: peerURLs), options(timeout))
     }
 
-    /// Turns a learner into a voter.
+    /// Promotes a learner to a voting member.
     public func promoteMember(_ id: UInt64, timeout: Duration? = nil) async throws(ClientError) {
         _ = try await cluster.memberPromote(MemberPromoteRequest(id: id), options(timeout))
     }
 
     // MARK: One server
 
-    /// Asks one server for its status. This works without a majority, too.
+    /// Returns the status of one server. This does not need a quorum.
     public func status(of endpoint: String, timeout: Duration? = nil) async throws(ClientError) -> ServerStatus {
         let answer = try await maintenance.status(StatusRequest(), at(endpoint, timeout))
         return ServerStatus(
@@ -118,18 +118,18 @@ extension Client {
             isLearner: answer.isLearner, errors: answer.errors)
     }
 
-    /// Returns free space to the file system. An etcd server stops serving meanwhile, so defragment one after the other, the leader
-    /// last.
+    /// Releases a server's unused database space to the file system. An etcd server does not serve requests while it defragments, so
+    /// defragment one member at a time, and the leader last.
     public func defragment(_ endpoint: String, timeout: Duration? = nil) async throws(ClientError) {
         _ = try await maintenance.defragment(DefragmentRequest(), at(endpoint, timeout))
     }
 
-    /// A checksum of the data at a revision (0: now), to compare members.
+    /// Returns a hash of one server's key-value data at a revision (0 for the current one), for comparing members.
     public func hash(of endpoint: String, at revision: Int64 = 0, timeout: Duration? = nil) async throws(ClientError) -> UInt32 {
         try await maintenance.hashKV(HashKVRequest(revision: revision), at(endpoint, timeout)).hash
     }
 
-    /// Hands the leadership over. `endpoint` must belong to the present leader.
+    /// Transfers leadership to another member. `endpoint` must belong to the current leader.
     public func moveLeader(from endpoint: String, to member: UInt64, timeout: Duration? = nil) async throws(ClientError) {
         _ = try await maintenance.moveLeader(MoveLeaderRequest(targetID: member), at(endpoint, timeout))
     }
@@ -156,20 +156,20 @@ extension Client {
 
     // MARK: Snapshots
 
-    /// Returns the whole store of one server as a file in etcd's format. Write the pieces one after the other.
+    /// Streams a snapshot of one server's database in etcd's format. Write the chunks to a file in order.
     ///
-    ///     for try await piece in client.snapshot(of: "127.0.0.1:2379") { try file.write(piece.bytes) }
+    ///     for try await chunk in client.snapshot(of: "127.0.0.1:2379") { try file.write(chunk.bytes) }
     ///
     /// The file ends with its own checksum, which `etcdutl snapshot status` and `restore` verify. If the transfer is interrupted
     /// the sequence throws; it never just ends early.
     public func snapshot(of endpoint: String) -> Snapshot { Snapshot(client: self, endpoint: endpoint) }
 }
 
-/// The pieces of a snapshot; see ``Client/snapshot(of:)``.
+/// The chunks of a snapshot; see ``Client/snapshot(of:)``.
 public struct Snapshot: AsyncSequence, Sendable {
     public struct Piece: Sendable {
         public var bytes: [UInt8]
-        /// The bytes of the store that are still to come.
+        /// The number of database bytes that follow this chunk.
         public var remaining: UInt64
     }
 

@@ -41,7 +41,7 @@ public struct Listing: Sendable {
     public var pairs: [KeyValuePair]
     /// The number of keys in the range, including those beyond a limit.
     public var count: Int
-    /// True when a limit left some keys out.
+    /// Whether the limit omitted some keys of the range.
     public var isCut: Bool
     /// The cluster's revision at the time of the read.
     public var revision: Int64

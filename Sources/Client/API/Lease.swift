@@ -1,7 +1,7 @@
-// Leases: keys that exist only as long as their owner keeps renewing them.
+// Leases: keys that exist only as long as their owner keeps renewing the lease.
 //
-// The remaining time of a lease is measured by this side's clock, from the moment a renewal was *sent*. While `isAlive` is true,
-// the servers cannot have ended the lease yet. (Clocks may run at different speeds; servers add their own slack.)
+// A lease's remaining time is measured on the client's clock, from the moment a renewal was *sent*. So while `isAlive` is true, the lease
+// cannot have expired on the servers. (Clocks may run at different rates; servers add their own margin.)
 
 import GRPC
 import Linux
@@ -13,14 +13,14 @@ import Protobuf
 ///     let lease = try await client.grantLease(ttl: .seconds(10))
 ///     try await client.put("services/web/7", "10.0.0.7:80", lease: lease.id)
 ///     ...
-///     try await lease.revoke()       // the key is gone at once; without this, 10 seconds after the program's end
+///     try await lease.revoke()       // the key is gone at once; without this, 10 seconds after the process exits
 ///
-/// The lease is renewed after every third of its time, at any member that answers. When no member answers until the time is over,
-/// or somebody revoked the lease, it is lost: ``isAlive`` stays false and ``untilLost()`` returns.
+/// The lease is renewed every third of its TTL, through any member that responds. It is lost if no member responds before the TTL runs out,
+/// or if another client revokes it. From then on ``isAlive`` is false and ``untilLost()`` returns.
 public final class Lease: Sendable {
     private struct State: Sendable {
         var ttl: Duration
-        /// Until this time the servers keep the lease.
+        /// The servers keep the lease at least until this time.
         var aliveUntil: Deadline
         var isLost = false
         var waiters: [Int: CheckedContinuation<Void, Never>] = [:]
@@ -48,7 +48,7 @@ public final class Lease: Sendable {
     /// The time to live that the cluster granted.
     public var ttl: Duration { state.withLock { $0.ttl } }
 
-    /// False when the lease has ended, or may have.
+    /// False once the lease has expired or been revoked, or may have expired.
     public var isAlive: Bool {
         state.withLock { state in
             if state.aliveUntil.hasPassed { state.isLost = true }
@@ -64,7 +64,7 @@ public final class Lease: Sendable {
         }
         let timer = Task { [weak self] in
             while let self, self.isAlive {
-                // This is cancelled when nobody waits any more.
+                // The sleep is cancelled when the caller stops waiting.
                 guard (try? await Task.sleep(nanoseconds: self.remaining)) != nil else { return }
             }
             self?.lose()
@@ -103,7 +103,7 @@ public final class Lease: Sendable {
         try await client.revokeLease(id, timeout: timeout)
     }
 
-    // MARK: Keeping
+    // MARK: Keep-alive
 
     private var remaining: UInt64 { state.withLock { $0.aliveUntil.remaining } }
 
@@ -124,7 +124,7 @@ public final class Lease: Sendable {
         for waiter in waiters.values { waiter.resume() }
     }
 
-    /// Renews the lease after every third of its time to live, and sooner after a failure, as long as that can help.
+    /// Renews the lease every third of its TTL, and sooner after a failure, until the lease is lost.
     private static func keep(_ id: LeaseID, _ client: Client, _ lease: WeakReference<Lease>) async {
         var pause = lease.value?.ttl ?? .zero
         pause /= 3
@@ -134,7 +134,7 @@ public final class Lease: Sendable {
                 return
             }
             let ttl = alive.ttl
-            // An attempt must leave time for the next one.
+            // Limit each attempt so that there is time for another before the lease expires.
             let deadline = Deadline.after(ttl / 3)
             let sent = Deadline.after(.zero)
             do throws(ClientError) {
@@ -149,7 +149,7 @@ public final class Lease: Sendable {
     }
 }
 
-/// A lease as the cluster knows it.
+/// The state of a lease as the cluster reports it.
 public struct LeaseInfo: Sendable {
     public var id: LeaseID
     /// The time to live that was granted.
@@ -181,7 +181,7 @@ extension Client {
         _ = try await leases.revoke(LeaseRevokeRequest(id: id.number), options(timeout))
     }
 
-    /// What the cluster knows about a lease; nil when there is none with this id.
+    /// Returns the state of a lease; nil if no lease has this ID.
     public func lease(_ id: LeaseID, keys: Bool = false, timeout: Duration? = nil) async throws(ClientError) -> LeaseInfo? {
         let answer = try await leases.timeToLive(LeaseTimeToLiveRequest(id: id.number, keys: keys), options(timeout))
         guard answer.ttl >= 0 else { return nil }
@@ -194,8 +194,8 @@ extension Client {
         try await leases.list(LeaseLeasesRequest(), options(timeout)).leases.map { LeaseID(number: $0.id) }
     }
 
-    /// Renews a lease once, with a stream of one request and one answer. Repeating is harmless, so every endpoint is tried until
-    /// one answers or the time is over. Zero means that there is no such lease.
+    /// Renews a lease once, on a stream with one request and one response. Renewal is idempotent, so every endpoint is tried until one
+    /// responds or the deadline passes. Returns zero if the lease does not exist.
     func renew(_ id: LeaseID, _ deadline: Deadline) async throws(ClientError) -> Duration {
         var attempt = 1
         var authentications = 0

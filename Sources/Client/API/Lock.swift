@@ -1,4 +1,4 @@
-// Locks and elections. Both are queues in the cluster, and a place in the queue is held by a lease that is kept alive.
+// Locks and elections. Each is a queue of keys in the cluster; a client holds its position with a lease that it keeps alive.
 
 import GRPC
 import Primitives
@@ -18,8 +18,8 @@ public final class Lock: Sendable {
         self.lease = lease
     }
 
-    /// False when somebody else holds the lock, or may hold it by now. Check it before each action that must not happen twice, or
-    /// better let the cluster check it: ``condition``.
+    /// False once another client holds the lock, or may hold it. Check this before each action that needs the lock, or better, add
+    /// ``condition`` to a transaction so that the cluster checks it atomically.
     public var isHeld: Bool { lease.isAlive }
 
     /// A condition for transactions that may only succeed while the lock is held.
@@ -33,13 +33,13 @@ public final class Lock: Sendable {
 }
 
 extension Client {
-    /// Waits for a lock, at most as long as `timeout` allows.
+    /// Acquires a lock, waiting at most `timeout`.
     ///
-    /// - Parameter ttl: How long others have to wait after this program has crashed.
+    /// - Parameter ttl: How long the lock stays held after this process crashes.
     public func lock(_ name: Blob, ttl: Duration = .seconds(10), timeout: Duration? = nil) async throws(ClientError) -> Lock {
         let deadline = Deadline.after(timeout)
         let lease = try await grantLease(ttl: ttl)
-        // Repeating is safe, because the same lease has only one place in the queue.
+        // Retrying is safe: a lease has at most one position in the queue.
         let request = LockRequest(name: name.bytes, lease: lease.id.number)
         do throws(ClientError) {
             let answer = try await locks.lock(request, CallOptions(deadline: deadline, isSafe: true))
@@ -85,7 +85,7 @@ extension Client {
         }
     }
 
-    /// Throws no error: a lease that cannot be revoked expires by itself. This also works when the caller's task is cancelled.
+    /// Revokes the lease, even if the caller's task is cancelled. Errors are ignored, because the lease then expires by itself.
     private func letGo(_ lease: Lease) async {
         await Task { try? await lease.revoke() }.value
     }
@@ -98,7 +98,7 @@ extension Client {
     ///
     /// - Parameters:
     ///   - value: The value that others see for the leader.
-    ///   - ttl: How long others have to wait after this program has crashed.
+    ///   - ttl: How long the leadership stays held after this process crashes.
     public func campaign(
         in election: Blob, value: Blob, ttl: Duration = .seconds(10), timeout: Duration? = nil
     ) async throws(ClientError) -> Leadership {
@@ -107,7 +107,7 @@ extension Client {
         let request = CampaignRequest(name: election.bytes, lease: lease.id.number, value: value.bytes)
         do throws(ClientError) {
             let answer = try await elections.campaign(request, CallOptions(deadline: deadline, isSafe: true))
-            guard let key = answer.leader else { throw ClientError(code: .internal, message: "a victory without a key") }
+            guard let key = answer.leader else { throw ClientError(code: .internal, message: "the campaign response has no leader key") }
             return Leadership(self, key, lease)
         } catch {
             await letGo(lease)
@@ -115,7 +115,7 @@ extension Client {
         }
     }
 
-    /// The present leader; nil when there is none.
+    /// Returns the current leader of an election; nil if there is none.
     public func leader(of election: Blob, timeout: Duration? = nil) async throws(ClientError) -> KeyValuePair? {
         do throws(ClientError) {
             return try await elections.leader(LeaderRequest(name: election.bytes), options(timeout)).kv.map { KeyValuePair($0) }
@@ -125,7 +125,7 @@ extension Client {
         }
     }
 
-    /// The present leader and all later ones, with the values they proclaim. The sequence survives lost connections.
+    /// Observes an election: the current leader and all later ones, with the values they proclaim. The sequence reconnects by itself.
     public func leaders(of election: Blob) -> Leaders { Leaders(client: self, election: election) }
 }
 
@@ -143,15 +143,15 @@ public final class Leadership: Sendable {
         self.lease = lease
     }
 
-    /// False when somebody else leads, or may lead by now.
+    /// False once another client is the leader, or may be.
     public var isLeader: Bool { lease.isAlive }
 
-    /// A condition for transactions that only the leader may make.
+    /// A transaction condition that holds only while this client is the leader.
     public var condition: Transaction.Condition { .createRevision(of: .key(key), .equal, leader.rev) }
 
     /// Changes the value that others see.
     public func proclaim(_ value: Blob, timeout: Duration? = nil) async throws(ClientError) {
-        // Repeating is safe, because writing the same value twice changes nothing.
+        // Retrying is safe, because writing the same value twice is idempotent.
         var options = client.options(timeout)
         options.isSafe = true
         _ = try await client.elections.proclaim(ProclaimRequest(leader: leader, value: value.bytes), options)

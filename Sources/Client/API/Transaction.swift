@@ -1,9 +1,9 @@
-// Compares and then acts, in one atomic step.
+// Atomic compare-and-act transactions.
 
 import Primitives
 import Protobuf
 
-/// Conditions, and what to do when all of them hold or when one does not, in one atomic step.
+/// An atomic transaction: conditions, the operations to run if all of them hold, and the operations to run otherwise.
 ///
 ///     let result = try await client.transaction()
 ///         .when(.isAbsent("jobs/7/owner"))
@@ -15,7 +15,7 @@ import Protobuf
 /// A transaction that only reads is retried like any read. One that writes is not, see
 /// ``Client/put(_:_:lease:returningPrevious:timeout:)``.
 public struct Transaction: Sendable {
-    /// How the stored number or value must relate to the given one.
+    /// How the stored value or number must compare with the given one.
     public enum Relation: Sendable {
         case equal, notEqual, greater, less
 
@@ -29,7 +29,7 @@ public struct Transaction: Sendable {
         }
     }
 
-    /// A condition on a key, or on every key of a range. The numbers of a missing key are 0.
+    /// A condition on a key, or on every key of a range. The version, revisions and lease of a missing key are 0.
     public struct Condition: Sendable {
         let wire: Compare
 
@@ -42,7 +42,7 @@ public struct Transaction: Sendable {
         public static func exists(_ key: Blob) -> Condition { version(of: .key(key), .greater, 0) }
         public static func isAbsent(_ key: Blob) -> Condition { version(of: .key(key), .equal, 0) }
 
-        /// Never true for a key that does not exist.
+        /// Holds if the key has this value. Never holds for a key that does not exist.
         public static func value(of key: Blob, is value: Blob) -> Condition {
             Condition(.key(key), .equal, .value, .value(value.bytes))
         }
@@ -55,14 +55,14 @@ public struct Transaction: Sendable {
         public static func createRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
             Condition(range, relation, .create, .createRevision(revision))
         }
-        /// The key was last written at this revision. This makes it safe to read, compute and write.
+        /// Compares the revision of the last write. Use it for a safe read-modify-write.
         public static func modRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
             Condition(range, relation, .mod, .modRevision(revision))
         }
         public static func lease(of range: KeyRange, _ relation: Relation, _ lease: LeaseID?) -> Condition {
             Condition(range, relation, .lease, .lease(lease?.number ?? 0))
         }
-        /// The pair has not changed since it was read.
+        /// Holds if the key has not been modified since `pair` was read.
         public static func unchanged(_ pair: KeyValuePair) -> Condition {
             modRevision(of: .key(pair.key), .equal, pair.modRevision)
         }
@@ -91,7 +91,7 @@ public struct Transaction: Sendable {
                 .requestDeleteRange(
                     DeleteRangeRequest(key: range.start.bytes, rangeEnd: range.endBytes, prevKv: returningPrevious)))
         }
-        /// Another transaction inside this one.
+        /// Runs a nested transaction.
         public static func transaction(_ inner: Transaction) -> Operation { Operation(.requestTxn(inner.wire)) }
     }
 
@@ -126,12 +126,12 @@ public struct Transaction: Sendable {
 
     init(_ client: Client) { self.client = client }
 
-    /// All these conditions must be true. Without any, the transaction succeeds.
+    /// Adds conditions, all of which must hold. A transaction without conditions always succeeds.
     public func when(_ conditions: Condition...) -> Transaction { with { $0.compare += conditions.map(\.wire) } }
     public func then(_ operations: Operation...) -> Transaction { with { $0.success += operations.map(\.wire) } }
     public func otherwise(_ operations: Operation...) -> Transaction { with { $0.failure += operations.map(\.wire) } }
 
-    /// The same for a list of conditions that was built elsewhere.
+    /// Adds an array of conditions, all of which must hold.
     public func when(_ conditions: [Condition]) -> Transaction { with { $0.compare += conditions.map(\.wire) } }
     public func then(_ operations: [Operation]) -> Transaction { with { $0.success += operations.map(\.wire) } }
     public func otherwise(_ operations: [Operation]) -> Transaction { with { $0.failure += operations.map(\.wire) } }
@@ -146,7 +146,7 @@ public struct Transaction: Sendable {
     @discardableResult
     public func commit(timeout: Duration? = nil) async throws(ClientError) -> TransactionResult {
         guard let client else {
-            throw ClientError(code: .failedPrecondition, message: "a transaction is committed on Client.transaction()")
+            throw ClientError(code: .failedPrecondition, message: "this transaction has no client; create it with Client.transaction()")
         }
         return TransactionResult(try await client.kv.txn(wire, client.options(timeout)))
     }
@@ -154,11 +154,11 @@ public struct Transaction: Sendable {
 
 /// The result of a transaction.
 public struct TransactionResult: Sendable {
-    /// True when the conditions were met and `then` was done; otherwise `otherwise` was done.
+    /// True if all conditions held and the `then` operations ran; false if the `otherwise` operations ran.
     public var succeeded: Bool
     /// The cluster's revision afterwards.
     public var revision: Int64
-    /// One response for each operation that was done, in order.
+    /// One response for each operation that ran, in order.
     public var responses: [Transaction.Response]
 
     init(_ answer: TxnResponse) {

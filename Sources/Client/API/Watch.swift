@@ -1,9 +1,9 @@
-// Follows changes, whatever happens to connections and servers.
+// A watch that resumes after connection failures, server failures and leader changes.
 //
 //   opened --created--> following --changes--> following
 //      ^                   |  |
 //      |     stream ended  |  | the history we need is compacted
-//      +---- (pause) ------+  +--> gap: say so, go on behind it
+//      +---- (pause) ------+  +--> gap: report it, resume after it
 //
 // `next` is the first revision that has not been seen. Every stream is opened there, so that no change is missed or seen twice.
 
@@ -52,13 +52,13 @@ public enum WatchEvent: Sendable {
 public final class Watch: AsyncSequence, Sendable {
     public typealias Element = WatchEvent
 
-    /// What a watch leaves out or adds.
+    /// Filters and additional information for a watch.
     public struct Options: Sendable {
         /// Include the pair before each change.
         public var previous = false
-        /// Report ``WatchEvent/progress(revision:)`` after ten minutes of silence, or as the server is configured.
+        /// Report ``WatchEvent/progress(revision:)`` when there are no changes for the server's progress interval (ten minutes by default).
         public var progress = false
-        /// Leave out writes, or deletions.
+        /// Omit put events.
         public var ignorePuts = false
         public var ignoreDeletes = false
 
@@ -83,7 +83,7 @@ public final class Watch: AsyncSequence, Sendable {
 
     deinit { session.cancel() }
 
-    /// Ends the sequence.
+    /// Cancels the watch and ends the sequence.
     public func cancel() { session.cancel() }
 
     /// The next event; nil after ``cancel()``.
@@ -103,7 +103,7 @@ public final class Watch: AsyncSequence, Sendable {
 }
 
 extension Client {
-    /// Follows the changes of a range.
+    /// Watches a range for changes.
     ///
     ///     let watch = try await client.watch(.prefix("app/"))
     ///     for try await event in watch {
@@ -139,7 +139,7 @@ final class WatchSession: Sendable {
     private struct State: Sendable {
         var stream: Stream?
         var isOver = false
-        /// The first revision that was not reported yet; 0 until the server has named its revision.
+        /// The first revision not yet reported; 0 until the server has sent its current revision.
         var next: Int64
         /// The events of a message that arrives in fragments.
         var fragments: [Event] = []
@@ -177,7 +177,7 @@ final class WatchSession: Sendable {
     func begin(_ deadline: Deadline) async throws(ClientError) -> Int64 {
         let timer = Task { [weak self] in
             guard !deadline.isNever else { return }
-            // This is cancelled when the watch is active.
+            // The sleep is cancelled once the watch is active.
             guard (try? await Task.sleep(nanoseconds: deadline.remaining)) != nil else { return }
             self?.cancel()
         }
@@ -270,7 +270,7 @@ final class WatchSession: Sendable {
         }
     }
 
-    /// The server has ended the watch, but not the stream.
+    /// Handles a response in which the server cancels the watch but keeps the stream open.
     private func cancelled(_ answer: WatchResponse) throws(ClientError) {
         if answer.compactRevision > 0 {
             state.withLock { state in
@@ -285,11 +285,11 @@ final class WatchSession: Sendable {
         throw ClientError(GRPCStatus(watchRefusal: answer.cancelReason))
     }
 
-    private static let again = ClientError(code: .unavailable, message: "the watch begins behind the compaction")
+    private static let again = ClientError(code: .unavailable, message: "the watch restarts after the compacted revision")
 
-    // MARK: Going on
+    // MARK: Reconnecting
 
-    /// Returns when another attempt makes sense, and throws errors that time does not solve.
+    /// Waits until the next attempt is due. Throws if the error is permanent.
     private func recover(from error: ClientError) async throws(ClientError) {
         let failures = state.withLock { state in
             state.stream?.cancel()
@@ -317,7 +317,7 @@ final class WatchSession: Sendable {
 }
 
 extension GRPCStatus {
-    /// Reads why a server cancelled a watch from `cancel_reason`. For a refusal this text contains the code and the message.
+    /// Parses a watch's `cancel_reason`. If the server rejected the watch, that text contains the status code and the message.
     package init(watchRefusal reason: String) {
         let (before, between) = ("rpc error: code = ", " desc = ")
         if reason.hasPrefix(before) {

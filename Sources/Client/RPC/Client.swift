@@ -2,7 +2,7 @@
 //
 // It has three layers, and each can be used by itself:
 //
-//   1. what a program wants:      client.put("a", "1"), client.watch(prefix: "app/"), lease, lock, election, snapshot
+//   1. the high-level API:        client.put("a", "1"), client.watch(prefix: "app/"), lease, lock, election, snapshot
 //                                 (public; Client+KV.swift, Watch.swift, Lease.swift, ...)
 //   2. every RPC, typed, raw:     client.kv.range(RangeRequest(key: k)) -> RangeResponse
 //                                 (package; Raw/Services.swift; messages exactly as on the wire)
@@ -16,33 +16,33 @@
 //     configuration.tls = .init(trustedCA: ca, certificate: cert, key: key)
 //     let client = try Client(configuration)                        // throws: unusable certificates
 //     defer { client.close() }
-//     try await client.authenticate()      // optional: login failures apart from those of the call (ctl's exit code 2)
+//     try await client.authenticate()      // optional: separates login failures from call failures (ctl's exit code 2)
 //
 //     let options = CallOptions(deadline: .after(.seconds(5)))      // --command-timeout, shared by several calls
 //     do {
-//         let answer = try await client.kv.range(RangeRequest(key: k, rangeEnd: e), options)
-//         answer.header?.revision; answer.kvs
+//         let response = try await client.kv.range(RangeRequest(key: k, rangeEnd: e), options)
+//         response.header?.revision; response.kvs
 //     } catch {                             // typed: ClientError
 //         error.status                      // GRPCStatus: code and exact text
 //         "\(error)"                        // as etcd's own clients print it: `etcdserver: permission denied`,
 //                                           // `context deadline exceeded`, `rpc error: code = Unavailable desc = ...`
 //         error.detail                      // "connection error: ... connect: connection refused"
 //     }
-//     var there = options; there.endpoint = "10.0.0.1:2379"         // this member and no other, known or not
-//     try await client.maintenance.status(StatusRequest(), there)
+//     var pinned = options; pinned.endpoint = "10.0.0.1:2379"       // only this endpoint, configured or not
+//     try await client.maintenance.status(StatusRequest(), pinned)
 //     options.requireLeader, options.isSafe                         // hasleader metadata; override of the retry rules
 //
 //     let stream = client.watches.open()                            // bidirectional; server streams likewise
 //     try await stream.send(WatchRequest(requestUnion: .createRequest(create)))
-//     while let answer = try await stream.next() { ... }            // nil: ended with OK
-//     for try await piece in client.maintenance.snapshot(SnapshotRequest(), there) { ... }
+//     while let response = try await stream.next() { ... }          // nil: ended with OK
+//     for try await chunk in client.maintenance.snapshot(SnapshotRequest(), pinned) { ... }
 
 import GRPC
 import Linux
 import Primitives
 import Protobuf
 
-/// A connection to a cluster: Covey's, or any other that speaks etcd's API.
+/// A client for a Covey cluster, or for any other cluster that serves etcd's API.
 ///
 ///     let client = try Client(ClientConfiguration(endpoints: ["127.0.0.1:2379"]))
 ///     try await client.put("greeting", "hello")
@@ -51,14 +51,14 @@ import Protobuf
 ///     }
 ///     client.close()
 ///
-/// One client is enough for a whole program. Any number of tasks may use it at once. It keeps one connection to each endpoint,
-/// spreads calls over them, and avoids those that fail. It connects only when the first call is made.
+/// One client is enough for a whole process, and any number of tasks may use it concurrently. It keeps one connection per endpoint,
+/// balances calls across them, and avoids endpoints that fail. It connects on the first call.
 public final class Client: Sendable {
     public let configuration: ClientConfiguration
     let transport: Transport
     private let tokens: TokenKeeper
 
-    /// Throws only for problems on this side: certificates that cannot be read, or missing endpoints.
+    /// Creates a client without connecting. Throws only for local problems, such as unreadable certificates or an empty endpoint list.
     public init(_ configuration: ClientConfiguration) throws(ClientError) {
         guard !configuration.endpoints.isEmpty else {
             throw ClientError(code: .invalidArgument, message: "etcdclient: no available endpoints")
@@ -96,7 +96,7 @@ public final class Client: Sendable {
 
     // MARK: Any method
 
-    /// Calls a method with a single answer, and repeats the call where that is allowed (see RetryRules).
+    /// Makes a unary call, and retries it where `RetryRules` allows.
     package func unary<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ request: Request, _ options: CallOptions = CallOptions()
     ) async throws(ClientError) -> Response {
@@ -136,14 +136,14 @@ public final class Client: Sendable {
         }
     }
 
-    /// Opens a stream in both directions. Streams are not repeated; the caller decides what to do when one ends.
+    /// Opens a bidirectional stream. Streams are not retried; the caller decides what to do when one ends.
     package func open<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ options: CallOptions = CallOptions()
     ) -> RawStream<Request, Response> {
         RawStream(self, method, options, only: nil)
     }
 
-    /// Opens a stream of answers to a single request.
+    /// Opens a server-streaming call: one request, many responses.
     package func open<Request: WireMessage, Response: WireMessage>(
         _ method: MethodDescriptor, _ request: Request, _ options: CallOptions = CallOptions()
     ) -> RawStream<Request, Response> {
@@ -187,7 +187,7 @@ public final class Client: Sendable {
 
     /// Called when a stream ended because its token was refused.
     func forgetToken() async {
-        // Does not wait: the token known now is the one that the stream used.
+        // Does not wait for a new token: the cached one is the one that the stream used.
         if let token = try? await tokens.token(.after(.zero)) { tokens.forget(token) }
     }
 
@@ -221,9 +221,9 @@ public final class Client: Sendable {
         for attempt in 2... {
             let (result, answer) = await transport.unary(call)
             if result.status.isOK {
-                // An unreadable answer contains no token either.
+                // A response that cannot be decoded is treated as one without a token.
                 let token = (try? AuthenticateResponse(decoding: answer))?.token ?? ""
-                return token.isEmpty ? .failure(ClientError(code: .internal, message: "no token in the answer")) : .success(token)
+                return token.isEmpty ? .failure(ClientError(code: .internal, message: "the authentication response has no token")) : .success(token)
             }
             if result.status == EtcdError.authNotEnabled { return .success(nil) }
             let endpoints = transport.configuration.endpoints.count
@@ -233,7 +233,7 @@ public final class Client: Sendable {
             call.avoiding = result.link
             let pause = RetryRules.pause(beforeAttempt: attempt, endpoints: endpoints)
             guard pause.nanoseconds < deadline.remaining else { return .failure(result.error) }
-            // Nobody cancels the calling task.
+            // The login task is never cancelled.
             try? await Task.sleep(for: pause)
         }
         return .failure(.closed)
@@ -246,9 +246,9 @@ package struct CallOptions: Sendable {
     package var deadline: Deadline?
     /// The only endpoint to use. It need not be one of the client's.
     package var endpoint: String?
-    /// Only members that know a leader may answer.
+    /// Fail the call on members that have no leader.
     package var requireLeader = false
-    /// The call may be repeated even if it has taken effect. Nil to decide by the method and the request.
+    /// Whether the call is idempotent, and so may be retried even if it took effect. Nil derives this from the method and the request.
     package var isSafe: Bool?
 
     package init(deadline: Deadline? = nil, endpoint: String? = nil, requireLeader: Bool = false, isSafe: Bool? = nil) {

@@ -6,7 +6,7 @@ import Protobuf
 
 package final class RawStream<Request: WireMessage, Response: WireMessage>: Sendable {
     private enum Phase: Sendable {
-        /// Waits for the token. The first read or write opens the stream.
+        /// Not opened yet. The first read or write obtains the token and opens the stream.
         case planned
         case open(StreamPipe)
         case failed(ClientError)
@@ -40,12 +40,12 @@ package final class RawStream<Request: WireMessage, Response: WireMessage>: Send
         }
     }
 
-    /// Returns when there is room for more messages.
+    /// Queues a message, and waits while the send queue is full.
     package func send(_ request: Request) async throws(ClientError) {
         try await pipe().send(client.framed(request))
     }
 
-    /// Tells the server that no more messages follow. Answers can still arrive.
+    /// Half-closes the stream: no more requests follow. Responses can still arrive.
     package func finishSending() async throws(ClientError) { try await pipe().finishSending() }
 
     package func cancel() {

@@ -1,14 +1,12 @@
-// Decides which failed calls are sent again. A request that changes something is repeated only when the server has certainly not
-// begun to process it; otherwise nobody could know whether it took effect once or twice.
+// Decides which failed calls are retried. A write is retried only if the server has certainly not started to process it; otherwise it could
+// be applied twice. The rules by failure:
 //
-//   failure                                          reads       changes
-//   (UNAVAILABLE also by its text, see `meansElsewhere`)
-//   UNAVAILABLE, not processed (refused, no more streams)   again       again
-//   UNAVAILABLE, of a server or a lost connection    again       no
-//   token unknown, expired or of an old revision     authenticate, again (both)
-//   users changed meanwhile, ours is a certificate's name    again       again
-//   refused by a learner, with other endpoints       again       again
-//   anything else                                    no          no
+// - UNAVAILABLE, not processed (stream refused, no more streams): retry reads and writes.
+// - UNAVAILABLE from a server or a lost connection (also recognised by its text, see `meansElsewhere`): retry reads only.
+// - Token unknown, expired or from an old auth revision: authenticate again, then retry reads and writes.
+// - Auth revision changed while the client is identified by its certificate: retry reads and writes.
+// - Rejected by a learner, if there are other endpoints: retry reads and writes.
+// - Anything else: no retry.
 
 import GRPC
 import Protobuf
@@ -21,16 +19,16 @@ package enum RetryRules {
 
     package enum Decision: Equatable {
         case fail
-        /// Repeat the call, on another endpoint if possible.
+        /// Retry the call, on another endpoint if possible.
         case again
         case authenticate
     }
 
-    /// `endpoints`: how many endpoints may answer the call.
+    /// `endpoints`: the number of endpoints that could serve the call.
     package static func decide(_ result: CallResult, isSafe: Bool, hasCredentials: Bool, endpoints: Int) -> Decision {
         if result.isLocal { return .fail }
         if hasCredentials && meansNewToken(result.status) { return .authenticate }
-        // Nothing was changed then, and there is no token to renew.
+        // The server applied nothing, and there is no token to renew.
         if !hasCredentials && result.status.message == EtcdError.authOldRevision.message { return .again }
         if isLearners(result.status, endpoints: endpoints) { return .again }
         guard meansElsewhere(result.status) else { return .fail }
@@ -55,7 +53,7 @@ package enum RetryRules {
             || status.message == EtcdError.userEmpty.message
     }
 
-    /// The first attempts use the other endpoints without a pause. Then come pauses of 25 ms up to a second, varied by a tenth.
+    /// The backoff before an attempt: none until every endpoint was tried, then 25 ms doubling up to one second, with 10 % jitter.
     package static func pause(beforeAttempt attempt: Int, endpoints: Int) -> Duration {
         let rounds = attempt - 1 - max(endpoints, 1)
         guard rounds >= 0 else { return .zero }
@@ -63,7 +61,7 @@ package enum RetryRules {
         return .milliseconds(milliseconds * Double.random(in: 0.9...1.1))
     }
 
-    /// Calls that only read, or that may take effect twice without harm.
+    /// Methods that are read-only or idempotent.
     private static let safe: Set<String> = [
         RPC.KV.range.path, RPC.KV.rangeStream.path, RPC.Changes.read.path, RPC.Quotas.list.path,
         RPC.Lease.leaseRevoke.path, RPC.Lease.leaseKeepAlive.path, RPC.Lease.leaseTimeToLive.path,

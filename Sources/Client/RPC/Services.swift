@@ -64,7 +64,7 @@ package struct WatchCalls: Sendable {
     }
 }
 
-/// Only members of Covey have this service; others answer UNIMPLEMENTED.
+/// A Covey extension; etcd members return UNIMPLEMENTED.
 package struct ChangeCalls: Sendable {
     let client: Client
 
@@ -75,7 +75,7 @@ package struct ChangeCalls: Sendable {
     }
 }
 
-/// Of members of Covey, too.
+/// A Covey extension, like `ChangeCalls`.
 package struct QuotaCalls: Sendable {
     let client: Client
 

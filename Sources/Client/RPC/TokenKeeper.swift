@@ -1,5 +1,5 @@
-// Keeps the token that a client with a user sends with each call. The first call that needs one requests it, and it is requested
-// again when a server no longer accepts it.
+// Caches the auth token that a client with credentials sends with each call. The first call that needs a token requests it, and a new one
+// is requested when a server rejects it.
 
 import Linux
 
@@ -36,7 +36,7 @@ final class TokenKeeper: Sendable {
         // The timeout of this waiter. The request itself continues for the others.
         let alarm = Task {
             guard !deadline.isNever else { return }
-            // This is cancelled when the answer has arrived.
+            // The sleep is cancelled when the token arrives.
             guard (try? await Task.sleep(nanoseconds: deadline.remaining)) != nil else { return }
             resume(id, .failure(.deadlineExceeded))
         }
@@ -73,7 +73,7 @@ final class TokenKeeper: Sendable {
         state.withLock { $0.waiters.removeValue(forKey: waiter) }?.resume(returning: answer)
     }
 
-    /// Called when a server refuses this token. If there is a newer one already, that stays.
+    /// Discards a token that a server has rejected, unless a newer one has replaced it already.
     func forget(_ token: String?) {
         guard ask != nil else { return }
         state.withLock { state in

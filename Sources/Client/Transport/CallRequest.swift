@@ -1,11 +1,11 @@
-// One attempt of a call and its result, as tasks pass it to the loop. A proxy on the same loop uses it, too.
+// One attempt of a call and its result, as passed between tasks and the event loop. A proxy on the same loop also uses these types.
 
 import GRPC
 import Linux
 
 package struct CallRequest: Sendable {
     package var path: String
-    /// The only message of the call, with its frame. Nil when messages follow later.
+    /// The single request message, already framed. Nil for a stream whose messages follow later.
     package var message: [UInt8]?
     package var metadata: [(name: String, value: [UInt8])] = []
     package var deadline = Deadline.never
@@ -24,7 +24,7 @@ package struct CallResult: Sendable {
     package var status: GRPCStatus
     /// The server has certainly not started the call.
     var notProcessed = false
-    /// The failure happened on this side: the call was cancelled, ran out of time or had no connection.
+    /// The failure is local: the call was cancelled, timed out or had no connection.
     var isLocal = false
     /// The link that was used.
     package var link: Int?
@@ -61,7 +61,7 @@ package struct Deadline: Hashable, Comparable, Sendable {
 }
 
 extension Duration {
-    /// Negative durations count as zero, and endless ones as 292 years.
+    /// Negative durations are clamped to zero, and very long ones to 292 years.
     package var nanoseconds: UInt64 {
         let (seconds, attoseconds) = components
         if seconds < 0 || attoseconds < 0 { return 0 }

@@ -1,7 +1,7 @@
 // The endpoints of a client and its open calls. The loop's thread owns it.
 //
-// Calls are spread round robin over the connected endpoints, first over those that report that they serve. When none is connected a
-// call waits until one is, until its deadline, or, without a deadline, as long as the configuration says.
+// Calls are balanced round robin across the connected endpoints, preferring those whose health service reports SERVING. If none is
+// connected, a call waits until its deadline or, without a deadline, for `connectionWait`.
 
 import GRPC
 import Linux
@@ -12,7 +12,7 @@ import Transport
 package final class ConnectionPool {
     /// When more calls than this wait for a connection, further ones are refused.
     static let waitingMax = 65536
-    /// How late a deadline may be noticed.
+    /// The granularity of deadline checks, in nanoseconds.
     private static let sweepGrain: UInt64 = 5_000_000
 
     package let loop: EventLoop
@@ -23,7 +23,7 @@ package final class ConnectionPool {
     var random: SeededRandom
 
     private var links: [EndpointLink] = []
-    /// Endpoints that calls have asked for and that are not in the client's list.
+    /// Endpoints that calls were pinned to and that are not in the client's list.
     private var others: [EndpointLink] = []
     private var linkCount = 0
     private var next = 0
@@ -91,7 +91,7 @@ package final class ConnectionPool {
         let call = PendingCall(id: id, request, sink: sink, pool: self)
         calls[id] = call
         guard waiting.count < Self.waitingMax else {
-            return call.end(GRPCStatus(.resourceExhausted, "too many calls wait for a connection"), detail: lastError)
+            return call.end(GRPCStatus(.resourceExhausted, "too many calls are waiting for a connection"), detail: lastError)
         }
         noteDeadline(request.deadline.nanoseconds)
         place(call)
@@ -110,7 +110,7 @@ package final class ConnectionPool {
             if let connection = link.usable, call.start(on: connection, of: link) { return }
         } else {
             for link in links { link.want() }
-            // Only trying shows whether a connection takes more calls. Each link is tried at most once.
+            // The only way to know whether a connection accepts another call is to try. Each link is tried at most once.
             for _ in links.indices {
                 guard let link = pick(call.request.avoiding), let connection = link.usable else { break }
                 if call.start(on: connection, of: link) { return }
@@ -122,7 +122,7 @@ package final class ConnectionPool {
         }
     }
 
-    /// The next link in turn among the best ones.
+    /// Picks the next link, round robin among those with the best rank.
     private func pick(_ avoiding: Int?) -> EndpointLink? {
         var best: (link: EndpointLink, rank: Int, at: Int)?
         for step in 0..<links.count {
@@ -136,7 +136,7 @@ package final class ConnectionPool {
         return best?.link
     }
 
-    /// Why there is no connection, from the endpoint that was asked for or from the last one that failed.
+    /// The last connection error of the call's pinned endpoint, or else of an endpoint that is not connected.
     private func lastError(for call: PendingCall) -> String {
         if let endpoint = call.request.endpoint { return link(for: endpoint).lastError }
         return lastError
@@ -180,7 +180,7 @@ package final class ConnectionPool {
         noteDeadline(earliest)
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     package func close() {
         guard !isClosed else { return }

@@ -3,7 +3,7 @@
 struct Endpoint: Hashable, Sendable {
     let text: String
     let isUnix: Bool
-    /// Whether the scheme asks for TLS; nil without a scheme.
+    /// Whether the scheme requires TLS; nil without a scheme.
     let isSecure: Bool?
     /// The host name, or the path of a socket.
     let host: String

@@ -26,7 +26,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
 
     // The pool outlives its links.
     private unowned let pool: ConnectionPool
-    /// Each link has its own resolver, so that a slow name delays nobody else.
+    /// Each link has its own resolver, so that a slow DNS lookup does not delay other links.
     private let resolver: Resolver
     private var state = State.idle
     private var connection: GRPCClientConnection?
@@ -138,7 +138,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
         }
     }
 
-    /// The pause grows with each failure and is random, so that clients do not all return to a server at the same time.
+    /// Exponential backoff with jitter, so that clients do not all reconnect to a server at the same time.
     private func backoff() -> UInt64 {
         let range = pool.configuration.reconnectDelay
         var delay = Double(range.lowerBound.nanoseconds)
@@ -147,7 +147,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
         return UInt64(min(delay, longest) * Double.random(in: 0.8...1.2, using: &pool.random))
     }
 
-    // MARK: What the connection tells
+    // MARK: Connection events
 
     func connectionReady(_ connection: GRPCClientConnection) {
         guard connection === self.connection, state == .connecting else { return }
@@ -158,7 +158,7 @@ final class EndpointLink: GRPCClientConnectionOwner {
         pool.linkIsReady()
     }
 
-    /// A server that soon drops its connections is treated like one that accepts none.
+    /// A connection that is lost sooner than this counts as a failed attempt for the backoff.
     private static let stableAfter: UInt64 = 1_000_000_000
 
     func connectionDraining(_ connection: GRPCClientConnection, tooManyPings: Bool) {
@@ -225,7 +225,7 @@ private final class HealthReceiver: GRPCCallReceiver {
     }
 
     func message(_ bytes: RawSpan) {
-        // An answer that cannot be read says nothing about health.
+        // A response that cannot be decoded leaves the health status unchanged.
         guard let connection, let answer = try? HealthPB.HealthCheckResponse(decoding: bytes) else { return }
         link?.healthSays(connection, isServing: answer.status == .serving)
     }

@@ -8,13 +8,13 @@ struct LoopBound<Value>: @unchecked Sendable {
     let value: Value
 }
 
-/// Passes work to the loop. Once closed it accepts nothing more, so nothing can wait for a loop that has ended.
+/// Submits work to the event loop. After `close` it rejects work, so that no task waits for a loop that has stopped.
 final class LoopDoor: Sendable {
     private let mailbox: Mutex<Mailbox?>
 
     init(_ mailbox: Mailbox) { self.mailbox = Mutex(mailbox) }
 
-    /// False when the door is closed, and then `body` never runs.
+    /// Returns false after `close`; `body` then never runs.
     func post(_ body: @escaping @Sendable () -> Void) -> Bool {
         mailbox.withLock { mailbox in
             mailbox?.post(body)
@@ -22,7 +22,7 @@ final class LoopDoor: Sendable {
         }
     }
 
-    /// Nothing runs after `last`. False when the door was already closed.
+    /// Submits `last` as the final work item. Returns false if already closed.
     func close(_ last: @escaping @Sendable () -> Void) -> Bool {
         mailbox.withLock { mailbox in
             defer { mailbox = nil }

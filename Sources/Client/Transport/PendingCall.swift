@@ -53,7 +53,7 @@ package final class PendingCall: GRPCCallReceiver {
         return true
     }
 
-    // MARK: What the client's side does
+    // MARK: Caller's operations
 
     /// Returns how many bytes are waiting to be sent.
     @discardableResult package func send(_ framed: [UInt8]) -> Int {
@@ -68,13 +68,13 @@ package final class PendingCall: GRPCCallReceiver {
 
     package func setPaused(_ pause: Bool) { call?.setPaused(pause) }
 
-    /// Ends the attempt for a reason on this side.
+    /// Ends the attempt for a local reason.
     func end(_ status: GRPCStatus, detail: String) {
         call?.cancel()
         conclude(CallResult(status: status, notProcessed: call == nil, isLocal: true, detail: detail))
     }
 
-    // MARK: What the connection tells
+    // MARK: Connection events
 
     package func message(_ bytes: RawSpan) { sink.message(bytes, of: self) }
 

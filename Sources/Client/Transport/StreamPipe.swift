@@ -6,7 +6,7 @@ import Linux
 import Primitives
 
 final class StreamPipe: Sendable {
-    /// Received bytes that wait for their reader. Above the first limit the stream is paused, below the second it continues.
+    /// Watermarks for unread bytes: the stream is paused above the high one and resumed below the low one.
     static let receiveHighWater = 256 * 1024
     static let receiveLowWater = 64 * 1024
     /// How many bytes may be waiting before writers have to pause.
@@ -21,9 +21,9 @@ final class StreamPipe: Sendable {
         var isPaused = false
         var readers = Deque<Reader>()
         var writers: [Writer] = []
-        /// Bytes that were passed to the loop, but that it has not taken yet.
+        /// Bytes that were submitted to the event loop, which has not processed them yet.
         var handedOver = 0
-        /// Bytes that wait on the loop.
+        /// Bytes in the send queue on the event loop.
         var queued = 0
         var result: CallResult?
 
@@ -92,7 +92,7 @@ final class StreamPipe: Sendable {
 
     // MARK: Writing
 
-    /// Returns when there is room for more messages.
+    /// Queues a message, and waits while the send queue is above `sendHighWater`.
     func send(_ framed: [UInt8]) async throws(ClientError) {
         if let error = state.withLock({ Self.refusal($0) }) { throw error }
         state.withLock { $0.handedOver += framed.count }
@@ -135,7 +135,7 @@ final class StreamPipe: Sendable {
         for writer in writers { writer.resume(returning: nil) }
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     func cancel() { transport.value?.cancel(id) }
 
@@ -154,7 +154,7 @@ final class StreamPipe: Sendable {
     }
 }
 
-/// The loop's end of a pipe.
+/// The event loop's end of a `StreamPipe`.
 final class StreamSink: CallSink {
     private let pipe: StreamPipe
 

@@ -1,4 +1,4 @@
-// The client's loop as tasks see it: calls go in, results come out. Any thread may use it.
+// The thread-safe interface through which tasks submit calls to the client's event loop and receive the results.
 
 import GRPC
 import Linux
@@ -53,7 +53,7 @@ final class Transport: Sendable {
 
     // MARK: Unary
 
-    /// Makes a single attempt. The answer's bytes are valid only with the status OK.
+    /// Makes a single attempt. The response bytes are valid only if the status is OK.
     func unary(_ request: CallRequest) async -> (CallResult, [UInt8]) {
         let id = nextID.wrappingAdd(1, ordering: .relaxed).oldValue
         let cancelled = CancelFlag()
@@ -111,7 +111,7 @@ final class CancelFlag: Sendable {
     func set() { flag.store(true, ordering: .releasing) }
 }
 
-/// Collects the one answer of a unary call.
+/// Collects the single response of a unary call.
 private final class UnarySink: CallSink {
     private let continuation: CheckedContinuation<(CallResult, [UInt8]), Never>
     private var answer: [UInt8]?
@@ -129,7 +129,7 @@ private final class UnarySink: CallSink {
         var result = result
         if result.status.isOK && (answer == nil || tooMany) {
             let what = tooMany ? "more than one message" : "no message"
-            result.status = GRPCStatus(.internal, "cardinality violation: \(what) in the answer to a unary call")
+            result.status = GRPCStatus(.internal, "cardinality violation: \(what) in the response to a unary call")
         }
         continuation.resume(returning: (result, answer ?? []))
     }

@@ -48,7 +48,7 @@ package enum EtcdError {
     package static let clusterIDMismatch = failed("cluster ID mismatch")
     package static let badLeaderTransferee = failed("bad leader transferee")
 
-    // MARK: leader, availability, life of the server
+    // MARK: leader, availability, shutdown
 
     package static let noLeader = unavailable("no leader")
     package static let notLeader = failed("not leader")
@@ -125,7 +125,7 @@ package enum EtcdError {
         .unavailable,
         "etcdserver: the range was read too slowly while a compaction waited for it; read it again, in pages (with a limit)")
     package static let noRoomToSort = GRPCStatus(
-        .unavailable, "covey: too many large ranges are being sorted at once; ask again later, or with a limit of up to 1000")
+        .unavailable, "covey: too many large ranges are being sorted at once; retry later, or use a limit of at most 1000")
     package static func undecodableRequest(_ reason: some CustomStringConvertible) -> GRPCStatus {
         GRPCStatus(.internal, "grpc: error unmarshalling request: \(reason)")
     }

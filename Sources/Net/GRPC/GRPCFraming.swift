@@ -7,7 +7,7 @@ import Primitives
 package enum GRPCFraming {
     @inlinable package static var headerSize: Int { 5 }
 
-    /// Appends the head of a message. The caller must append the `length` bytes of the message next.
+    /// Appends a message header. The caller must append the `length` bytes of the message next.
     @inlinable
     package static func appendHeader(length: Int, compressed: Bool = false, to buffer: inout [UInt8]) {
         invariant(length >= 0 && length <= UInt32.max, "message length \(length)")
@@ -18,7 +18,7 @@ package enum GRPCFraming {
         buffer.append(UInt8(truncatingIfNeeded: length))
     }
 
-    /// For a message that is encoded in place. Reserve the head, append the message, and then set the length.
+    /// For a message that is encoded in place: reserve the header, append the message, and then set the length.
     @inlinable
     package static func reserveHeader(in buffer: inout [UInt8]) -> Int {
         let start = buffer.count
@@ -42,15 +42,15 @@ package enum GRPCFraming {
     }
 }
 
-/// Reassembles messages. A message that arrives in one piece is passed on without a copy; only a split one is copied. After an
+/// Reassembles messages from chunks. A message contained in one chunk is passed on without a copy; only a split one is copied. After an
 /// error the stream cannot be used any more.
 ///
 ///     try deframer.feed(chunk) { message, compressed in … }
 package struct GRPCDeframer {
-    /// Larger messages are refused as soon as their head was read, before any memory is used for them.
+    /// Larger messages are rejected as soon as their header is read, before any memory is allocated for them.
     package let messageBytesMax: Int
 
-    /// The bytes of an incomplete message, including its head.
+    /// The bytes of an incomplete message, including its header.
     private var partial: [UInt8] = []
 
     package init(messageBytesMax: Int) { self.messageBytesMax = messageBytesMax }
@@ -64,7 +64,7 @@ package struct GRPCDeframer {
     /// The status when a stream ends within a message.
     package static let truncated = GRPCStatus(.internal, "unexpected EOF")
 
-    /// Calls `message` for each message that the chunk completes, in order, and says whether it is compressed.
+    /// Calls `message` for each message that the chunk completes, in order, with its compression flag.
     package mutating func feed(
         _ chunk: RawSpan, message: (_ bytes: RawSpan, _ compressed: Bool) throws(GRPCStatus) -> Void
     ) throws(GRPCStatus) {

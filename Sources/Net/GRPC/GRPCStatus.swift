@@ -1,4 +1,4 @@
-// How a gRPC call ended. The code decides what a client may do next; the message says what happened. Clients recognise etcd's
+// The result of a gRPC call. The code determines what a client may do next; the message describes what happened. Clients recognise etcd's
 // errors by their exact text, so every text is defined once, in `EtcdError`.
 
 package struct GRPCStatus: Error, Hashable, Sendable, CustomStringConvertible {

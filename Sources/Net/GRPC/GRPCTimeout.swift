@@ -31,12 +31,12 @@ package enum GRPCTimeout {
         return "99999999H"
     }
 
-    /// The answer of a server to an invalid header.
+    /// The status that a server returns for an invalid header.
     package static func malformed(_ header: String) -> GRPCStatus {
         GRPCStatus(.internal, "malformed grpc-timeout: \(header)")
     }
 
-    /// The answer of the JSON gateway to an invalid header.
+    /// The status that the JSON gateway returns for an invalid header.
     package static func malformedAtGateway(_ header: String) -> GRPCStatus {
         GRPCStatus(.invalidArgument, "invalid grpc-timeout: \(header)")
     }

@@ -1,8 +1,8 @@
-// Translates between gRPC codes and those of HTTP and HTTP/2. The JSON gateway needs it for its answers, and a client for answers
-// that are not gRPC at all, such as a proxy's error page or a reset stream.
+// Maps between gRPC codes, HTTP statuses and HTTP/2 error codes. The JSON gateway needs this for its responses, and a client for responses
+// that are not gRPC, such as a proxy's error page or a reset stream.
 
 extension GRPCCode {
-    /// The two generations of etcd's gateway, which differ in two rows.
+    /// The etcd release (3.4, 3.5 or 3.6) whose JSON gateway is emulated. The mappings differ for two codes.
     package enum GatewayGeneration: Sendable {
         case g34, g35, g36
     }
@@ -26,7 +26,7 @@ extension GRPCCode {
         }
     }
 
-    /// The code for an HTTP answer that has no gRPC status.
+    /// The code for an HTTP response that has no gRPC status.
     package init(httpStatus: Int) {
         switch httpStatus {
         case 400: self = .internal
@@ -41,7 +41,7 @@ extension GRPCCode {
     /// The code for a stream that was reset with this HTTP/2 error code.
     package init(http2Error: UInt32) {
         switch http2Error {
-        case 0x7: self = .unavailable  // REFUSED_STREAM: not begun, may be repeated
+        case 0x7: self = .unavailable  // REFUSED_STREAM: not processed, safe to retry
         case 0x8: self = .cancelled  // CANCEL
         case 0xb: self = .resourceExhausted  // ENHANCE_YOUR_CALM
         case 0xc: self = .permissionDenied  // INADEQUATE_SECURITY

@@ -90,7 +90,7 @@ struct BodyDecoder: Sendable {
         return position..<position + available
     }
 
-    /// Reads a line of the chunked coding. Any mistake there gives the same error, because afterwards the position is unknown.
+    /// Reads a line of the chunked coding. Every failure gives the same error, because the stream position is lost in any case.
     private mutating func chunkLine(
         _ bytes: RawSpan, _ position: inout Int, limits lineMax: Int
     ) throws(HTTPError) -> [UInt8]? {

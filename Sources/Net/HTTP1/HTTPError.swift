@@ -1,5 +1,5 @@
-// Why a message was refused. After such an error nobody knows where the next message begins, so a server answers with `status` and
-// closes the connection, and a client closes it.
+// Why a message was rejected. After such an error the start of the next message is unknown, so a server responds with `status` and closes
+// the connection, and a client just closes it.
 
 package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
     case requestLine
@@ -25,12 +25,12 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
     case bodyTooLarge(limit: Int)
     /// The connection ended within a message.
     case truncated
-    /// The client has sent too many requests ahead while one is being answered.
+    /// The client has pipelined too many requests behind the one being served.
     case tooFarAhead
-    /// Too many bodies are arriving at the same time, and this is one of the oldest.
+    /// The memory budget for incomplete request bodies is exhausted, and this is one of the oldest.
     case noRoom
 
-    /// The status that a server answers.
+    /// The HTTP status that a server responds with.
     package var status: Int {
         switch self {
         case .version: 505
@@ -64,8 +64,8 @@ package enum HTTPError: Error, Equatable, Sendable, CustomStringConvertible {
         case .trailer: "malformed or forbidden trailer field"
         case .bodyTooLarge(let limit): "body is larger than \(limit) bytes"
         case .truncated: "connection closed inside a message"
-        case .tooFarAhead: "too much sent ahead"
-        case .noRoom: "no room for more unfinished requests, try again"
+        case .tooFarAhead: "too many pipelined requests"
+        case .noRoom: "too many incomplete requests are buffered, try again"
         }
     }
 }

@@ -1,4 +1,4 @@
-// The heads of requests and responses as values, and what they mean for the connection.
+// Request and response heads (start line and header fields), and their effect on the connection.
 
 package enum HTTPVersion: Sendable, Equatable {
     case http10, http11

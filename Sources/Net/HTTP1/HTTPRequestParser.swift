@@ -5,7 +5,7 @@
 //         switch event {
 //         case .head(let head): …          // may set parser.limits.bodyBytesMax for this body
 //         case .body(let range): …         // of `bytes`
-//         case .end(let trailers): …       // stop pulling until answered, to keep pipelined requests waiting
+//         case .end(let trailers): …       // stop pulling until the response is sent, to keep pipelined requests waiting
 //         }
 //     }
 //     // bytes before `position` are done with

@@ -1,5 +1,5 @@
-// Parses responses out of a stream of bytes, for clients. What kind of body a response has depends on the request, so the client
-// must first say what it asked for.
+// Parses responses out of a stream of bytes, for clients. A response's framing depends on the request method, so the client must set
+// `requestMethod` first.
 
 import Primitives
 
@@ -13,7 +13,7 @@ package struct HTTPResponseParser {
     }
 
     package var limits: HTTPLimits
-    /// The method of the request that this answers.
+    /// The method of the request whose response is being parsed.
     package var requestMethod: String
     /// Status 101 was received, so everything that follows belongs to another protocol.
     package private(set) var isUpgraded = false

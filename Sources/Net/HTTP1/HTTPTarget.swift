@@ -6,7 +6,7 @@ package struct HTTPTarget: Equatable, Sendable {
     package var rawPath: String
     package var rawQuery: String
 
-    /// Nil when the text is not a valid target (a broken escape, an authority).
+    /// Nil if the text is not a valid target (it has an invalid escape, or is only a host and port).
     package init?(_ target: String) {
         var bytes = Array(target.utf8)[...]
         if let scheme = ["http://", "https://"].first(where: { target.lowercased().hasPrefix($0) }) {

@@ -1,11 +1,11 @@
-// Assembles the lines of a head from whatever pieces arrive. All checks look at whole lines or at totals, so the result does not
-// depend on where the pieces were split.
+// Assembles the lines of a head from arbitrary chunks. All checks apply to whole lines or to totals, so the result does not depend on where
+// the input was split.
 
 import Primitives
 
 struct LineReader: Sendable {
-    /// The current line. Every line is copied here, even one in a single piece. Heads are short, and a single way through the code
-    /// is easier to check.
+    /// The current line. Every line is copied here, even if it arrived in one chunk: heads are short, and a single code path is easier to
+    /// verify.
     private var line: [UInt8] = []
     /// The size of all lines of this head so far.
     private(set) var headBytes = 0
@@ -17,7 +17,7 @@ struct LineReader: Sendable {
 
     var isEmpty: Bool { line.isEmpty && headBytes == 0 }
 
-    /// Returns the next line without its CR LF; nil when the piece ends first.
+    /// Returns the next line without its CR LF; nil if the chunk ends first.
     mutating func next(
         _ bytes: RawSpan, _ position: inout Int, lineMax: Int, headMax: Int
     ) throws(HTTPError) -> [UInt8]? {

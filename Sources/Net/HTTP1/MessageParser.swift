@@ -1,6 +1,5 @@
-// The part that parsing requests and responses have in common: start line, fields, blank line, body, then the next message. The
-// caller pulls events out of the bytes it has. After `end` it may stop pulling until it has answered; that is how pipelined
-// requests wait.
+// The parsing that requests and responses share: start line, fields, blank line, body, then the next message. The caller pulls events out
+// of the bytes it has. After `end` it may stop pulling until it has sent the response, which holds back pipelined requests.
 
 import Primitives
 
@@ -55,7 +54,7 @@ struct MessageParser: Sendable {
         }
     }
 
-    /// Must be called after `head` and says how the body ends.
+    /// Must be called after `head`, with the framing of the body.
     mutating func startBody(_ framing: HTTPFraming) { state = .body(BodyDecoder(framing)) }
 
     /// Ends the body without an event, for 1xx responses and upgrades.
@@ -92,7 +91,7 @@ struct MessageParser: Sendable {
         fields = HTTPFields()
     }
 
-    // MARK: Facts of a head
+    // MARK: Version and framing
 
     /// Reads `HTTP/1.0` or `HTTP/1.1`. Anything that is not a version gives the error `malformed`.
     static func version(_ text: ArraySlice<UInt8>, malformed: HTTPError) throws(HTTPError) -> HTTPVersion {
@@ -106,8 +105,8 @@ struct MessageParser: Sendable {
         return digits[2] == 0x31 ? .http11 : .http10
     }
 
-    /// Nil when the head announces neither a length nor chunks. Everything that two readers could understand differently is
-    /// refused, because request smuggling depends on that.
+    /// Nil if the head declares neither a length nor chunked encoding. Anything that two parsers could interpret differently is rejected,
+    /// to prevent request smuggling.
     static func framing(_ version: HTTPVersion, _ fields: HTTPFields) throws(HTTPError) -> HTTPFraming? {
         let encodings = fields.values("transfer-encoding")
         let lengths = fields.values("content-length")

@@ -1,4 +1,4 @@
-// Builds HTTP/1.1 answers from what handlers return.
+// Builds HTTP/1.1 responses from what handlers return.
 
 import Primitives
 

@@ -3,8 +3,8 @@
 //     client's frame: FIN RSV OPCODE | MASK LENGTH (7, 16 or 64 bits) | mask (4) | payload
 //     ours:           the same without a mask
 //
-// A frame's header is checked before its payload is read, and its length before anything is stored. A peer can make us keep at most
-// one message of `messageBytesMax` and fourteen bytes. After an error the connection cannot go on; `closeCode` tells the peer why.
+// A frame's header is checked before its payload is read, and its length before anything is stored. A peer can make us buffer at most one
+// message of `messageBytesMax` plus fourteen bytes. Errors are fatal to the connection; `closeCode` is sent to the peer.
 
 import Primitives
 
@@ -30,7 +30,7 @@ package enum WebSocket {
     package static let version = "13"
     static let controlBytesMax = 125
 
-    /// Proves to the client that this server knows the protocol.
+    /// Computes the Sec-WebSocket-Accept value for a client's Sec-WebSocket-Key.
     package static func accept(_ key: String) -> String {
         Base64.encode(SHA1.digest(Array((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").utf8)))
     }
@@ -51,7 +51,7 @@ package enum WebSocket {
         bytes += payload
     }
 
-    /// Appends the last frame. A reason that is too long for a control frame is cut.
+    /// Appends a close frame. A reason that is too long for a control frame is truncated.
     package static func appendClose(_ code: UInt16, _ reason: String, to bytes: inout [UInt8]) {
         var text = reason.unicodeScalars[...]
         while text.utf8Count > controlBytesMax - 2 { text = text.dropLast() }
@@ -120,7 +120,7 @@ package struct WebSocketParser: Sendable {
             if head.count == 2 { try judge(head[0], head[1]) }
         }
         let length = try WebSocketParser.length(head)
-        guard let opcode = WebSocket.Opcode(rawValue: head[0] & 0x0f) else { unreachable("judged before") }
+        guard let opcode = WebSocket.Opcode(rawValue: head[0] & 0x0f) else { unreachable("the opcode was validated before") }
         guard opcode.isControl || length <= messageBytesMax - message.count else {
             throw WebSocketError(closeCode: 1009, description: "a message of more than \(messageBytesMax) bytes")
         }
@@ -148,9 +148,9 @@ package struct WebSocketParser: Sendable {
             guard first & 0x80 != 0 else { throw .violation("a control frame in fragments") }
             guard second & 0x7f <= WebSocket.controlBytesMax else { throw .violation("a control frame that is too long") }
         case .continuation:
-            guard messageIsText != nil else { throw .violation("a continuation of nothing") }
+            guard messageIsText != nil else { throw .violation("a continuation frame without a preceding message") }
         case .text, .binary:
-            guard messageIsText == nil else { throw .violation("a message inside another") }
+            guard messageIsText == nil else { throw .violation("a new message before the previous one ended") }
         }
     }
 
@@ -183,7 +183,7 @@ package struct WebSocketParser: Sendable {
         return frame.left == 0
     }
 
-    /// The piece is copied as a whole and unmasked in place, because a message may have megabytes.
+    /// The chunk is copied as a whole and unmasked in place, because a message may be megabytes long.
     private static func append(_ piece: RawSpan, unmaskedBy mask: UInt32, from taken: Int, to target: inout [UInt8]) {
         let start = target.count
         target.append(piece)

@@ -22,7 +22,7 @@ package protocol ClientSessionOwner: AnyObject {
     /// Called when the peer accepts no more streams. Streams above the last one that it names are closed automatically as refused.
     func goAwayReceived(errorCode: UInt32, text: String)
     func pingAcknowledged()
-    /// Called when more of a stream's body was sent, and its queue is down to `ClientSession.Limits.lowWater`.
+    /// Called when more of a request body was sent and the stream's queue has drained to `ClientSession.Limits.lowWater`.
     func bodyTaken(_ slot: Int)
 }
 
@@ -39,7 +39,7 @@ package protocol ClientSessionOwner: AnyObject {
 
     package unowned let owner: any ClientSessionOwner
     package let limits: Limits
-    /// The protocol was violated beyond repair: flush pending output and close.
+    /// A fatal protocol error occurred: flush pending output and close.
     package private(set) var isFinished = false
     package private(set) var receivedSettings = false
     package private(set) var receivedGoAway = false
@@ -79,7 +79,7 @@ package protocol ClientSessionOwner: AnyObject {
 
     // MARK: Bytes
 
-    /// Feeds bytes from the peer. Returns false when the connection cannot go on.
+    /// Feeds bytes from the peer. Returns false after a fatal connection error.
     package func receive(_ bytes: RawSpan) -> Bool {
         let taken = unsafe bytes.withUnsafeBytes { buffer in
             unsafe nghttp2_session_mem_recv(
@@ -176,12 +176,12 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe nghttp2_session_resume_data(session, stream.pointee.streamID)
     }
 
-    /// Returns the window of processed bytes to the peer.
+    /// Returns flow-control credit for processed bytes to the peer.
     package func consume(_ slot: Int, _ count: Int) {
         unsafe nghttp2_session_consume(session, streams.pointer(slot).pointee.streamID, count)
     }
 
-    /// The same in two steps, for owners that hold back one stream but not the others.
+    /// Like `consume`, but only for the connection's window, so that an owner can pause one stream without pausing the others.
     package func consumeOfConnection(_ count: Int) { unsafe nghttp2_session_consume_connection(session, count) }
 
     package func consumeOfStream(_ slot: Int, _ count: Int) {
@@ -210,7 +210,7 @@ package protocol ClientSessionOwner: AnyObject {
         unsafe nghttp2_session_terminate_session(session, errorCode)
     }
 
-    // MARK: What the callbacks call
+    // MARK: Called by the nghttp2 callbacks
 
     fileprivate func slot(of streamID: Int32) -> Int? {
         unsafe nghttp2_session_get_stream_user_data(session, streamID).map { Int(bitPattern: $0) - 1 }

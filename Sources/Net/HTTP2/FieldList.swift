@@ -6,7 +6,7 @@ import Primitives
 package struct FieldList: Sendable {
     /// The size of the two lengths before each name.
     static let headerBytes = 8
-    /// Larger heads are counted separately; see `StreamRoom`.
+    /// Larger heads are charged to `StreamRoom` separately.
     static let largeBytes = 2048
 
     @usableFromInline var bytes: [UInt8] = []
@@ -37,7 +37,7 @@ package struct FieldList: Sendable {
         bytes.append(other.bytes.rawSpan)
     }
 
-    /// For another thread, which makes a list of them with `assign`.
+    /// Serializes the fields for another thread, which restores them with `assign(records:)`.
     package func appendRecords(to output: inout [UInt8]) { output += bytes }
 
     package mutating func assign(records: RawSpan) {
@@ -64,7 +64,7 @@ package struct FieldList: Sendable {
         Int(record[byte: at]) | Int(record[byte: at + 1]) << 8 | Int(record[byte: at + 2]) << 16 | Int(record[byte: at + 3]) << 24
     }
 
-    /// Removes repeated metadata, and metadata that nobody reads.
+    /// Removes duplicate fields, and all metadata that is not in `names`.
     mutating func keep(_ names: [String]) {
         var kept = FieldList()
         var seen: [ArraySlice<UInt8>] = []

@@ -4,8 +4,8 @@ import Primitives
 
 struct FrameHeader: Equatable {
     static let size = 9
-    /// The largest payload that is accepted, which is the standard's default. It is also the largest that is sent, so that streams
-    /// take turns.
+    /// The largest payload that is accepted, which is the standard's default. It is also the largest that is sent, so that streams are
+    /// interleaved.
     static let payloadMax = 16_384
 
     enum Kind {

@@ -1,5 +1,5 @@
-// Remembers recently decoded heads. A client usually sends the same header block with every call. As long as the connection's table
-// has not changed, the same bytes mean the same fields, and need neither decoding nor checking.
+// Caches recently decoded request heads. A client usually sends the same header block with every call. While the connection's HPACK table
+// is unchanged, the same bytes decode to the same fields and need neither decoding nor validation.
 
 import Primitives
 

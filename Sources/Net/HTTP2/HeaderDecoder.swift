@@ -11,7 +11,7 @@ package enum HeaderDamage: Error, Equatable {
     /// There is no field with this index.
     case index(Int)
     case huffman
-    /// The peer wants a larger table than is allowed.
+    /// The peer requested a larger table than is allowed.
     case tableSize(Int)
     /// The size of the table may only change at the beginning of a block.
     case misplacedTableSize

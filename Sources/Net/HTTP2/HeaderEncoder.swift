@@ -1,10 +1,10 @@
-// Compresses headers for sending. Answers have few fields. Those of every gRPC call are put into the peer's table once and then
-// cost one byte each; all others are literals that do not change the table.
+// HPACK encoding of response headers. The fields common to all gRPC responses are added to the peer's dynamic table once and then cost one
+// byte each; all others are literals that do not change the table.
 
 import Primitives
 
 enum HeaderEncoder {
-    /// Appends a field without adding it to the table. Its name is sent as an index if the standard's table has it.
+    /// Appends a field without adding it to the dynamic table. Its name is sent as an index if the static table has it.
     static func append(_ name: String, _ value: String, to block: inout [UInt8]) {
         if let index = names[name] {
             appendNumber(index, bits: 4, kind: 0, to: &block)
@@ -32,19 +32,19 @@ enum HeaderEncoder {
         block.append(UInt8(rest))
     }
 
-    /// The numbers in the standard's table of the names that answers use.
+    /// The static table indices of the names that responses use.
     private static let names = [
         ":status": 8, "allow": 22, "cache-control": 24, "content-length": 28, "content-type": 31, "date": 33, "location": 46,
         "server": 54, "vary": 59, "www-authenticate": 61,
     ]
 }
 
-/// The heads and trailers of gRPC answers, with a note of which fields the peer's table already has.
+/// Encodes the headers and trailers of gRPC responses, and tracks which fields are already in the peer's dynamic table.
 struct AnswerHeaders {
     /// The largest size of any block here.
     static let bytesMax = 32
 
-    /// The table has its initial size. If the peer ever asks for a smaller one, the table is no longer used.
+    /// Whether the dynamic table is used. It is disabled for good if the peer requests less than the initial size.
     private var isIndexing = true
     /// The next block must begin by emptying the table.
     private(set) var clearsTable = false

@@ -1,5 +1,5 @@
-// The two tables that header compression refers to by number (RFC 7541, 2.3): the fixed one from the standard, and the one that a
-// connection builds up. Both hold records in the format of a FieldList, so that taking a field from a table is one copy.
+// The two HPACK tables (RFC 7541, 2.3): the static table, and each connection's dynamic table. Both store records in the format of
+// `FieldList`, so that reading a field from a table is one copy.
 
 import Primitives
 
@@ -8,7 +8,7 @@ enum StaticHeaders {
     static let count = fields.count
 
     static let records = makeRecords()
-    /// The place of field number `i + 1`; the last one is the end.
+    /// The byte range in `records` of the field with index `i + 1`.
     static let places = makePlaces()
 
     private static func makeRecords() -> [UInt8] {
@@ -43,8 +43,8 @@ enum StaticHeaders {
     ]
 }
 
-/// The fields that the peer asked us to remember, numbered from the newest. They are limited by `bytesMax`, counted as the standard
-/// does: name and value plus 32 bytes for each field.
+/// The HPACK dynamic table, indexed from the newest entry. Its size is limited by `bytesMax` and counted as in the standard: name and value
+/// plus 32 bytes per field.
 package struct HeaderTable {
     package static let overhead = 32
 
@@ -52,7 +52,7 @@ package struct HeaderTable {
     package let limit: Int
     package private(set) var bytesMax: Int
     package private(set) var size = 0
-    /// Changes whenever an index may have got another meaning.
+    /// Incremented whenever an index may refer to a different field.
     package private(set) var generation: UInt64 = 0
 
     /// The entries, oldest first. Everything before the first place was removed.
@@ -86,7 +86,7 @@ package struct HeaderTable {
         size += need
     }
 
-    /// False when the peer asks for more than it may have.
+    /// Returns false if the requested size exceeds the limit.
     mutating func resize(_ bytes: Int) -> Bool {
         guard bytes <= limit else { return false }
         generation += 1

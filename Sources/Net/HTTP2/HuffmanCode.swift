@@ -1,14 +1,14 @@
 // Decodes the Huffman code of RFC 7541, appendix B. There is no encoder, because what we send is short and goes out uncompressed.
 //
-// The code is canonical: its words are assigned by length, then by symbol. The lengths therefore define everything, and the tables
-// are built from them. Words of up to eight bits, which cover the usual ASCII characters, take one look-up for each symbol.
+// The code is canonical: code words are assigned by length, then by symbol, so the tables can be built from the lengths alone. Code words
+// of up to eight bits, which cover the common ASCII characters, need one table lookup per symbol.
 
 import Primitives
 
 package struct HuffmanCode: Sendable {
     package static let standard = HuffmanCode()
 
-    /// Looks up the next eight bits. The high byte is the symbol and the low byte is the length; 0 means that the code is longer.
+    /// Indexed by the next eight bits. The high byte is the symbol and the low byte is the length; 0 means that the code is longer.
     private let short: [UInt16]
     /// Codes of length `i` are less than this value, when they are aligned to the top of 32 bits.
     private let ends: [UInt64]

@@ -3,12 +3,12 @@
 //   - pseudo-headers first, known ones only, each once; :method, :scheme and :path are there, the path absolute
 //   - names in lower case, of token characters; values without NUL, CR, LF
 //   - no fields that belong to one HTTP/1 connection; te only with trailers
-//   - a body as long as content-length said
+//   - the body length matches content-length
 
 import Glibc
 import Primitives
 
-/// The names that the server acts on, recognised by length and bytes.
+/// Whether `name` equals `text`.
 @inline(__always)
 func named(_ name: RawSpan, _ text: StaticString) -> Bool {
     guard name.byteCount == text.utf8CodeUnitCount else { return false }
@@ -18,7 +18,7 @@ func named(_ name: RawSpan, _ text: StaticString) -> Bool {
     }
 }
 
-/// The parts of a request's head that a server uses: where the values are in the list of fields, and what they mean.
+/// The parsed head of a request: the offsets of the relevant values in the `FieldList`, and the flags derived from them.
 package struct RequestPlaces: Sendable {
     var method: Range<Int32> = 0..<0
     var path: Range<Int32> = 0..<0
@@ -29,7 +29,7 @@ package struct RequestPlaces: Sendable {
     var encoding: Range<Int32> = 0..<0
     var regularSeen = false
     var malformed = false
-    /// The request has headers that not every call has.
+    /// The request has headers beyond the standard ones of every gRPC call.
     package internal(set) var hasMetadata = false
     package internal(set) var isPost = false
     /// The content type is gRPC's.

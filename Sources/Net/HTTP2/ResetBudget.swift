@@ -1,5 +1,5 @@
-// Limits how many streams a peer may have reset, at once and per second. Opening and resetting a stream costs the peer a few bytes
-// and us a whole request. Resets that we send because the peer provoked them count as well.
+// A token bucket that limits a peer's stream resets (the "rapid reset" attack). Opening and resetting a stream costs the peer a few bytes
+// but costs the server a whole request. Resets that the server sends because of the peer's errors count as well.
 
 import Glibc
 
@@ -14,7 +14,7 @@ struct ResetBudget {
         left = burst
     }
 
-    /// False when there were too many.
+    /// Takes one token. Returns false if the bucket is empty.
     mutating func take() -> Bool { take(now: ResetBudget.now()) }
 
     mutating func take(now: UInt64) -> Bool {

@@ -1,4 +1,4 @@
-// The heads and trailers of answers. Those of ordinary gRPC calls are in AnswerHeaders.
+// Response headers and trailers. Those of successful gRPC calls are encoded by `AnswerHeaders`.
 
 import GRPC
 
@@ -15,13 +15,13 @@ package struct ResponseHead: Sendable {
 
     package static func fields(_ fields: [(String, String)]) -> ResponseHead { ResponseHead(form: .fields(fields)) }
 
-    /// The status and message of a call that ends without an answer, in a single head.
+    /// A Trailers-Only response: the status and message of a call that ends without a response message.
     package static func trailersOnly(code: UInt32, message: String) -> ResponseHead {
         ResponseHead(
             form: .fields([(":status", "200"), ("content-type", "application/grpc")] + statusFields(code, message)))
     }
 
-    /// The answer to a request that is not gRPC, on a listener that serves nothing else.
+    /// The response to a non-gRPC request on a gRPC-only listener.
     package static func unsupportedContentType(_ type: String) -> ResponseHead {
         ResponseHead(
             form: .fields(
@@ -41,7 +41,7 @@ package struct ResponseHead: Sendable {
         return fields
     }
 
-    /// Whether this is the head of a successful gRPC answer, which needs no block of its own.
+    /// Whether this is the head of a successful gRPC response, which is pre-encoded.
     var isGRPC: Bool {
         if case .grpc = form { true } else { false }
     }

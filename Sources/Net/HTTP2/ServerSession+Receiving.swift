@@ -1,13 +1,12 @@
-// Processes what the peer sends, frame by frame. A complete frame is read in place; one that the transport has split is collected
-// first; DATA is passed on in the pieces in which it arrives. Whatever RFC 9113 forbids ends the stream or the connection with the
-// prescribed error code.
+// Processes incoming frames. A complete frame is read in place, and a frame split across reads is buffered first; DATA is passed on chunk
+// by chunk as it arrives. Anything that RFC 9113 forbids ends the stream or the connection with the prescribed error code.
 //
-// Of closed streams only the highest number is remembered. Frames that still arrive for them are ignored, because the peer may have
-// sent them before it knew; they only update the header table and the connection's window.
+// For closed streams, only the highest stream ID is remembered. Frames that still arrive for them are ignored, because the peer may have
+// sent them before it saw the close; they only update the header table and the connection's window.
 
 import Primitives
 
-/// The position of the frame reader.
+/// The state of the frame reader.
 struct Reading {
     var prefaceSeen = 0
     /// The peer's first SETTINGS have arrived.
@@ -38,15 +37,15 @@ struct Reading {
 extension ServerSession {
     static let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
 
-    /// Feeds bytes from the peer. Returns false when the connection cannot go on: flush (there may be a GOAWAY) and close.
+    /// Feeds bytes from the peer. Returns false after a fatal connection error: flush (there may be a GOAWAY) and close.
     package func receive(_ bytes: RawSpan) -> Bool {
         _ = receive(bytes, from: 0, untilQueued: .max)
         return !isFinished
     }
 
-    /// The same from an offset on. It stops at the next request when more than this many bytes of answers are ready to be sent, and
-    /// returns its position. It takes at least one frame, and all of the bytes when the connection cannot go on. After
-    /// `stepsMax`, of which a small call takes three, it stops at the next request or message as well.
+    /// Feeds bytes from `start` and returns the offset at which it stopped. It stops at the next request once more than `queueMax` response
+    /// bytes are ready to send, and at the next request or message after `stepsMax` steps (a small call takes three). It consumes at least
+    /// one frame, and all bytes after a fatal connection error.
     package func receive(_ bytes: RawSpan, from start: Int, untilQueued queueMax: Int, stepsMax: Int = .max) -> Int {
         if control.count > limits.controlBytesMax { fail(HTTP2ErrorCode.enhanceYourCalm, "flood") }
         var (at, steps) = (start, 0)
@@ -66,8 +65,8 @@ extension ServerSession {
         return isFinished ? bytes.byteCount : at
     }
 
-    /// Whether these bytes begin a new request. Only new requests may wait, because a stream is reset when its answer is sent
-    /// before the end of its request was read.
+    /// Whether these bytes begin a new request. Only new requests may be deferred, because a stream is reset if its response is sent before
+    /// the end of its request was read.
     private func isRequest(_ bytes: RawSpan, _ at: Int, orMessage: Bool = false) -> Bool {
         guard !reading.isInData, reading.pending.isEmpty, reading.skipped == 0, reading.blockStream == 0 else { return false }
         guard bytes.byteCount - at >= FrameHeader.size else { return false }
@@ -95,7 +94,7 @@ extension ServerSession {
         return start + header.length
     }
 
-    /// Reads before the first frame, or continues a frame of which a part has arrived.
+    /// Reads the connection preface, or continues a partially received frame.
     private func takeRest(_ bytes: RawSpan, _ at: Int) -> Int {
         let have = bytes.byteCount - at
         if reading.prefaceSeen < ServerSession.preface.count {
@@ -142,7 +141,7 @@ extension ServerSession {
         swap(&frame, &reading.pending)
     }
 
-    /// Checks what the header alone can show, for all kinds of frames.
+    /// Validates the frame header alone, for all frame types.
     @inline(__always)
     private func mayCome(_ header: FrameHeader) -> Bool {
         if header.length > FrameHeader.payloadMax {
@@ -196,7 +195,7 @@ extension ServerSession {
     // MARK: Heads and trailers
 
     private func takeHeaders(_ header: FrameHeader, _ payload: RawSpan) {
-        guard header.streamID & 1 == 1 else { return fail(HTTP2ErrorCode.protocolError, "HEADERS on a stream of ours") }
+        guard header.streamID & 1 == 1 else { return fail(HTTP2ErrorCode.protocolError, "HEADERS on a server-initiated stream") }
         var start = 0
         var end = payload.byteCount
         if header.has(FrameHeader.padded) {
@@ -217,7 +216,7 @@ extension ServerSession {
     }
 
     private func takeContinuation(_ header: FrameHeader, _ payload: RawSpan) {
-        guard reading.blockStream != 0 else { return fail(HTTP2ErrorCode.protocolError, "CONTINUATION of nothing") }
+        guard reading.blockStream != 0 else { return fail(HTTP2ErrorCode.protocolError, "CONTINUATION without HEADERS") }
         reading.continuations += 1
         guard reading.continuations <= limits.continuationsMax else {
             return fail(HTTP2ErrorCode.enhanceYourCalm, "too many CONTINUATION frames")
@@ -287,7 +286,7 @@ extension ServerSession {
         return true
     }
 
-    /// Stores what is needed of a large head. Returns false when there is no room.
+    /// Trims a large head to the metadata that handlers read. Returns false if it does not fit the memory budget.
     private func takeLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
         if let read = limits.metadataRead, unsafe stream.pointee.places.isGRPC {
             unsafe stream.pointee.head.keep(read)
@@ -321,7 +320,7 @@ extension ServerSession {
         unsafe owner.requestEnded(slot)
     }
 
-    /// Resets a stream because of something that the peer did. This counts like a reset by the peer.
+    /// Resets a stream because of an error by the peer. This counts against the peer's reset limit.
     private func resetProvoked(_ slot: Int, _ errorCode: UInt32) {
         guard resets.take() else { return fail(HTTP2ErrorCode.enhanceYourCalm, "too many streams were reset") }
         resetStream(slot, errorCode)
@@ -335,7 +334,7 @@ extension ServerSession {
         let length = Int32(truncatingIfNeeded: header.length)
         received += length
         guard received <= max(limits.connectionWindow, 65_535) else {
-            return fail(HTTP2ErrorCode.flowControlError, "more than the connection's window")
+            return fail(HTTP2ErrorCode.flowControlError, "connection flow-control window exceeded")
         }
         reading.dataEnds = header.has(FrameHeader.endStream)
         reading.needsPadding = header.has(FrameHeader.padded)
@@ -376,7 +375,7 @@ extension ServerSession {
             }
             reading.dataLeft -= padding + 1
             reading.paddingLeft = padding
-            // Padding also uses up the windows, but nobody processes it.
+            // Padding counts against the flow-control windows but never reaches the owner, so it is credited here.
             if reading.dataSlot >= 0 { consume(reading.dataSlot, padding + 1) } else { consumeOfConnection(Int32(padding + 1)) }
         }
         if reading.dataLeft > 0 {
@@ -416,7 +415,7 @@ extension ServerSession {
     @inline(__always)
     private func isKnown(_ streamID: Int32) -> Bool { streamID & 1 == 1 && streamID <= highestSeenID }
 
-    /// Returns the window of processed bytes to the peer.
+    /// Returns flow-control credit for processed bytes to the peer.
     package func consume(_ slot: Int, _ count: Int) {
         let count = Int32(truncatingIfNeeded: count)
         consumeOfConnection(count)
@@ -434,14 +433,14 @@ extension ServerSession {
         unsafe stream.pointee.consumed = 0
     }
 
-    // A message that does not fit into its stream's window arrives in three steps: `hold` when its length is known, `welcome` when
-    // there is room for all of it, and `settle` when it has arrived. So the owner decides how many such messages arrive at a time,
-    // while the peer waits with the others as for any window.
+    // A message larger than its stream's window is received in three steps: `hold` when its length is known, `welcome` when there is memory
+    // for all of it, and `settle` when it is complete. The owner thus controls how many large messages arrive at a time, and ordinary flow
+    // control holds back the others.
 
-    /// Until `settle` is called, processed bytes are not returned to the window.
+    /// Withholds stream flow-control credit for processed bytes until `settle` is called.
     package func hold(_ slot: Int) { unsafe streams.pointer(slot).pointee.keepsWindow = true }
 
-    /// Lets the whole message arrive. `rest`: the part that has not been passed on yet.
+    /// Enlarges the stream's window so that the whole message can arrive. `rest`: the bytes not yet passed to the owner.
     package func welcome(_ slot: Int, rest: Int) {
         let stream = unsafe streams.pointer(slot)
         // The whole frame that is being read has been counted as received.
@@ -472,7 +471,7 @@ extension ServerSession {
         consumed = 0
     }
 
-    // MARK: The rest
+    // MARK: Control frames
 
     private func takeWindowUpdate(_ header: FrameHeader, _ payload: RawSpan) {
         guard header.length == 4 else { return fail(HTTP2ErrorCode.frameSizeError, "WINDOW_UPDATE") }

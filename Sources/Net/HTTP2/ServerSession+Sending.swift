@@ -1,13 +1,13 @@
-// Produces what goes to the peer. The connection's own frames go first; then streams take turns, one frame of a body each. The
-// answer of a unary call that fits its windows is written in one go, straight into the output: head, body and trailers.
+// Produces outgoing frames. Connection-level frames go first; then streams are served round robin, one DATA frame each. A unary response
+// that fits the flow-control windows is written directly into the output in one step: headers, body and trailers.
 
 import Primitives
 
 extension ServerSession {
-    // MARK: Answers
+    // MARK: Responses
 
-    /// Starts or continues an answer. Must be called after `outbound` or `trailers` has changed. `head` is used if no head has been
-    /// sent yet.
+    /// Starts or continues a response. Must be called after `outbound` or `trailers` has changed. `head` is used if no head has been sent
+    /// yet.
     package func respond(_ slot: Int, head: ResponseHead) {
         let stream = unsafe streams.pointer(slot)
         unsafe count(stream)
@@ -23,7 +23,7 @@ extension ServerSession {
         unsafe schedule(slot, stream)
     }
 
-    /// Like `respond`, with the head of a successful gRPC answer.
+    /// Like `respond`, with the head of a successful gRPC response.
     package func respondGRPC(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         unsafe count(stream)
@@ -34,7 +34,7 @@ extension ServerSession {
         unsafe schedule(slot, stream)
     }
 
-    /// Sends an answer that consists only of a head and ends the stream. gRPC calls this form "Trailers-Only".
+    /// Sends a response that consists only of a head and ends the stream. gRPC calls this form "Trailers-Only".
     package func respondHeadOnly(_ slot: Int, head: ResponseHead) {
         let stream = unsafe streams.pointer(slot)
         unsafe stream.pointee.headSent = true
@@ -43,10 +43,10 @@ extension ServerSession {
         unsafe schedule(slot, stream)
     }
 
-    /// Queued data waits until the owner releases it: it is only counted.
+    /// Accounts for the stream's queued data without scheduling it for sending.
     package func keepQueued(_ slot: Int) { unsafe count(streams.pointer(slot)) }
 
-    /// Adds the owner's new data in the queue to the sum.
+    /// Adds the bytes that the owner has newly queued to the session's `queuedBytes`.
     @inline(__always)
     private func count(_ stream: UnsafeMutablePointer<ServerStream>) {
         let now = unsafe stream.pointee.queuedBytes
@@ -60,7 +60,7 @@ extension ServerSession {
         if unsafe stream.pointee.waits == .nowhere { unsafe forTurn.append(slot, .forTurn, &streams) }
     }
 
-    /// Asks for a call of `roomAvailable`. If the queue is short already, that happens at the next `send`.
+    /// Requests a `roomAvailable` callback. If the queue is already at or below the low watermark, it comes during the next `send`.
     package func askForRoom(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         if unsafe stream.pointee.queuedBytes <= limits.lowWater {
@@ -103,11 +103,10 @@ extension ServerSession {
         if !room.isEmpty { tellRoom() }
     }
 
-    /// The largest size of everything around a frame of a body.
+    /// The maximum size of the frame headers, response head and trailers around one DATA payload.
     private static let aroundBytes = 3 * FrameHeader.size + 2 * AnswerHeaders.bytesMax
 
-    /// Gives a stream its turn: sends its head if necessary, as much of the body as fits into a frame, and the trailers after the
-    /// last of it.
+    /// Serves one stream: sends its head if necessary, one DATA frame, and the trailers if that was the end of the body.
     @inline(__always)
     private func serve(_ slot: Int, _ output: inout [UInt8]) {
         let stream = unsafe streams.pointer(slot)
@@ -174,7 +173,7 @@ extension ServerSession {
         }
     }
 
-    /// Counts a piece of the body, and lets the stream wait for whatever it needs to continue.
+    /// Accounts for a sent chunk of the body, and queues the stream again according to what it waits for.
     @inline(__always)
     private func sent(_ count: Int, of waiting: Int, _ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>) {
         if count > 0 {
@@ -202,7 +201,7 @@ extension ServerSession {
         }
     }
 
-    /// The queue has been sent. A small buffer stays for the next answer; a large one goes to the next stream that needs one.
+    /// Called when the queue has drained. The stream keeps a small buffer; a large one is returned to the shared pool.
     @inline(__always)
     private func empty(_ stream: UnsafeMutablePointer<ServerStream>) {
         if unsafe stream.pointee.outbound.capacity < SpareBuffers.bufferBytes.lowerBound {
@@ -213,7 +212,7 @@ extension ServerSession {
         unsafe stream.pointee.outboundStart = 0
     }
 
-    /// True when the answer consists only of the head.
+    /// Sends the encoded head. Returns true if that is the whole response.
     private func sendBlock(_ stream: UnsafeMutablePointer<ServerStream>, _ output: inout [UInt8]) -> Bool {
         let isAll = unsafe stream.pointee.pendingHead == .onlyBlock
         unsafe stream.pointee.pendingHead = .none
@@ -231,8 +230,8 @@ extension ServerSession {
         unsafe output.appendHeaders(block, stream: stream.pointee.streamID, endsStream: true)
     }
 
-    /// Called when an answer was sent completely. If the peer is still sending its request, it is told that nobody reads the rest.
-    /// Otherwise the stream would stay half open.
+    /// Called when a response has been sent completely. If the peer is still sending its request, the stream is reset with NO_ERROR,
+    /// because it would otherwise stay half open.
     @inline(__always)
     private func answerSent(_ slot: Int, _ stream: UnsafeMutablePointer<ServerStream>, _ output: inout [UInt8]) {
         if unsafe !stream.pointee.remoteEnded {

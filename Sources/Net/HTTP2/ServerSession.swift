@@ -2,27 +2,26 @@
 // are our own code, because a general library was the most expensive part of a small call.
 //
 //     receive -> frame by frame (ServerSession+Receiving) -> events
-//     respond -> the stream takes its turn (ServerSession+Sending) -> send
+//     respond -> the stream is scheduled (ServerSession+Sending) -> send
 //
-// Events come during `receive`, and `streamClosed` also during `send`. The owner may answer at once or later. It fetches output
-// with `send`, in pieces. The peer's windows are reopened only when the owner has processed the bytes (`consume`); that is the
-// backpressure.
+// Events are delivered during `receive`, and `streamClosed` also during `send`. The owner may respond immediately or later, and fetches
+// output in chunks with `send`. For backpressure, the peer's windows reopen only when the owner has processed the bytes (`consume`).
 //
-// A small unary call costs one look into the cache of heads, which copies some hundred bytes, two look-ups of the stream, and the
-// three frames of the answer, written in one piece into the output. It allocates nothing.
+// A small unary call costs one `HeadCache` lookup (which copies a few hundred bytes), two stream lookups, and three response frames written
+// to the output in one step. It allocates nothing.
 
 import Primitives
 
 package protocol ServerSessionOwner: AnyObject {
     /// Called when the head of a request is complete and valid.
     func requestStarted(_ slot: Int)
-    /// Called for each piece of the body, which is borrowed.
+    /// Called for each chunk of the body. The bytes are valid only during the call.
     func requestBody(_ slot: Int, _ bytes: RawSpan)
     /// Called when the peer has sent the whole request.
     func requestEnded(_ slot: Int)
     /// Called when a stream has ended or was reset by either side, before its slot is reused.
     func streamClosed(_ slot: Int, errorCode: UInt32)
-    /// Called between two frames when a queue that was too long (`wantsRoom`) is short again.
+    /// Called between frames when a queue that was too long (`wantsRoom`) has drained to the low watermark.
     func roomAvailable(_ slot: Int)
     func pingReceived()
     func pingAcknowledged()
@@ -32,35 +31,34 @@ package protocol ServerSessionOwner: AnyObject {
 package final class ServerSession {
     package struct Limits: Sendable {
         package var maxConcurrentStreams: UInt32 = .max
-        /// The initial window of each stream. Longer messages need permission (`welcome`). It is small, because peers can open many
+        /// The initial window of each stream. Longer messages must be admitted with `welcome`. It is small, because peers can open many
         /// streams, but large enough for nearly all messages.
         package var streamWindow: Int32 = 1 << 18
         package var connectionWindow: Int32 = 1 << 24
         package var maxHeadBytes = 64 * 1024
-        /// In how many frames a header block may be continued.
+        /// The maximum number of CONTINUATION frames per header block.
         package var continuationsMax = 8
-        /// A producer that waits for room continues when the queue is down to this many bytes.
+        /// A producer that waits for a long queue resumes when the queue is down to this many bytes.
         package var lowWater = 32 * 1024
-        /// The most bytes of answers that may wait on all streams together. Above this, new requests are refused in a way that lets
-        /// clients repeat them.
+        /// The maximum number of queued response bytes across all streams. Above it, new requests get REFUSED_STREAM, so clients can retry.
         package var queuedBytesMax = 64 << 20
-        /// How many streams a peer may reset, at once and per second. A client whose calls all time out together is not an attack.
-        /// A client that does nothing else is one, and gets GOAWAY.
+        /// The burst and rate limits for stream resets. They tolerate a client whose calls all time out together; a client that only resets
+        /// streams gets GOAWAY.
         package var resetBurst: UInt64 = 20_000
         package var resetsPerSecond: UInt64 = 2_000
-        /// How many answers to pings and settings may wait for the socket.
+        /// The maximum number of unsent PING and SETTINGS acknowledgements.
         package var acknowledgementsMax = 1_000
-        /// How many bytes of frames that do not belong to an answer may wait for the socket.
+        /// The maximum number of unsent bytes in control frames.
         package var controlBytesMax = 1 << 20
         /// How many settings one frame may contain.
         package var settingsMax = 32
         /// How many empty DATA frames may follow each other.
         package var emptyFramesMax = 10_000
-        /// How many SETTINGS a peer may send, at once and per second. A client sends them at the start, and when it finds that the
-        /// connection has more bandwidth than it thought. Each may affect all its streams.
+        /// The burst and rate limits for SETTINGS frames, each of which may affect all streams. A client sends them at the start, and
+        /// whenever it raises its bandwidth estimate.
         package var settingsBurst: UInt64 = 1_000
         package var settingsPerSecond: UInt64 = 100
-        /// The gRPC metadata that somebody reads, in lower case. Other fields of a large head are not stored. Nil: all of them.
+        /// The lower-case names of the gRPC metadata that handlers read. Other fields of a large head are dropped. Nil keeps all.
         package var metadataRead: [String]?
 
         package init() {}
@@ -69,7 +67,7 @@ package final class ServerSession {
     // The owner keeps the session and outlives it. The session never keeps the owner alive.
     unowned(unsafe) let owner: any ServerSessionOwner
     package let limits: Limits
-    /// The protocol was violated beyond repair: flush pending output and close.
+    /// A fatal protocol error occurred: flush pending output and close.
     package internal(set) var isFinished = false
 
     @exclusivity(unchecked) var streams = StreamSlab<ServerStream> { ServerStream() }
@@ -101,11 +99,11 @@ package final class ServerSession {
     var sentGoAway = false
 
     // Sending.
-    /// Frames that belong to no answer, or end one; they go before everything else.
+    /// Control frames and stream resets. They are sent before everything else.
     var control: [UInt8] = []
     var waitingAcknowledgements = 0
     var answerHeaders = AnswerHeaders()
-    /// The streams with something to send, in turn, and those that wait for the connection's window.
+    /// The round-robin queue of streams with data to send, and the queue of those blocked on the connection's window.
     var forTurn = StreamQueue()
     var forConnection = StreamQueue()
     var sendWindow = 65_535
@@ -113,7 +111,7 @@ package final class ServerSession {
     /// The peer has changed the initial window, and the open streams have not been adjusted yet.
     var pendingWindowChange = 0
     var room: [(slot: Int, serial: UInt64)] = []
-    /// How often any stream had its turn to send.
+    /// The number of times that any stream was served for sending.
     package internal(set) var turnsTaken: UInt64 = 0
 
     /// Streams get serials from `firstSerial` upwards.
@@ -144,7 +142,7 @@ package final class ServerSession {
 
     deinit { streamRoom.give(granted + largeHeads) }
 
-    /// Gives back what the sessions of a loop share, before another thread goes on with this one.
+    /// Detaches the session from its loop's shared buffers and memory budget, before it moves to another thread.
     package func leaveLoop() { joinLoop(SpareBuffers(), StreamRoom()) }
 
     package func joinLoop(_ spares: SpareBuffers, _ streamRoom: StreamRoom) {
@@ -172,13 +170,13 @@ package final class ServerSession {
         return unsafe body(stream.pointee.head.bytes.rawSpan.extracting(Int(path.lowerBound)..<Int(path.upperBound)))
     }
 
-    /// Call this before a large answer. It reuses the memory of the last one.
+    /// Call this before queuing a large response, to reuse a pooled buffer.
     package func expectLargeAnswer(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
         if unsafe stream.pointee.outbound.isEmpty { unsafe stream.pointee.outbound = spares.take() }
     }
 
-    /// Call this before more of a large answer is queued and little is waiting. The same few hundred kilobytes of memory are then
+    /// Call this before queuing more of a large response while its queue is short, so that the same few hundred kilobytes of memory are
     /// reused.
     package func expectMore(_ slot: Int) {
         let stream = unsafe streams.pointer(slot)
@@ -217,7 +215,7 @@ package final class ServerSession {
         unsafe owner.streamClosed(slot, errorCode: errorCode)
         let stream = unsafe streams.pointer(slot)
         queuedBytes -= unsafe stream.pointee.counted
-        // Nobody will process what is left of the stream. (Bytes that arrive later are credited then.)
+        // The stream's unprocessed bytes are discarded, so credit them to the connection. (Bytes that arrive later are credited then.)
         var left = unsafe stream.pointee.received - stream.pointee.consumed
         if reading.dataSlot == slot {
             if reading.isInData { left -= Int32(truncatingIfNeeded: reading.dataLeft) }
@@ -236,7 +234,7 @@ package final class ServerSession {
         unsafe streams.giveBack(slot)
     }
 
-    /// Reserves room for sixteen more streams, a kilobyte each. Returns false when there is none, or the limit is reached.
+    /// Reserves budget for sixteen more streams, a kilobyte each. Returns false if the budget or the stream limit is exhausted.
     func grantMore() -> Bool {
         let more = min(16, Int(limits.maxConcurrentStreams) - granted)
         guard more > 0, streamRoom.take(more, held: granted + largeHeads) else { return false }
@@ -244,7 +242,7 @@ package final class ServerSession {
         return true
     }
 
-    /// Reserves room for a head that is larger than the share of a stream. Returns false when there is none.
+    /// Reserves budget for a head that exceeds a stream's standard allowance. Returns false if the budget is exhausted.
     func keepLargeHead(_ stream: UnsafeMutablePointer<ServerStream>) -> Bool {
         let kilobytes = unsafe stream.pointee.head.bytes.count >> 10
         guard streamRoom.take(kilobytes, held: granted + largeHeads) else { return false }
@@ -279,7 +277,7 @@ package final class ServerSession {
 
     package func ping() { control.appendFrame(FrameHeader.Kind.ping, word: 0, 0) }
 
-    /// Announces the end of the connection, but still accepts streams that are on their way.
+    /// Sends the first GOAWAY of a graceful shutdown. Streams that are already in flight are still accepted.
     package func startDrain() { appendGoAway(.max, HTTP2ErrorCode.noError, "") }
 
     /// Sends the final GOAWAY. Streams up to the highest one accepted may finish.
@@ -297,7 +295,7 @@ package final class ServerSession {
         control.append(contentsOf: text.utf8)
     }
 
-    /// The connection cannot go on: sends the reason, and nothing after it.
+    /// Handles a fatal connection error: sends GOAWAY with the reason, and nothing after it.
     func fail(_ errorCode: UInt32, _ text: String) {
         guard !isFinished else { return }
         isFinished = true

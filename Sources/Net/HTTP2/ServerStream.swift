@@ -15,17 +15,16 @@ package struct ServerStream {
 
     // The head of the request: all fields in the order of arrival, including pseudo-headers.
     package internal(set) var head = FieldList()
-    /// Other modules read its fields, as `stream.places.isPost`: asked through a getter of this struct, the compiler would copy the
-    /// whole stream first, for each call several times.
+    /// Other modules read its fields directly, as in `stream.places.isPost`. With getters on this struct, the compiler would copy the whole
+    /// stream several times per call.
     package internal(set) var places = RequestPlaces()
-    /// The counted size of a large head.
+    /// The kilobytes charged to the memory budget for a large head.
     var headKilobytes = 0
-    /// The head was valid, and the owner has been told of the request.
+    /// The head was valid, and the owner has been notified of the request.
     var isStarted = false
     var bodyBytes = 0
 
-    // How much the peer and we may still send. Bytes that the owner has processed are credited to the peer, many at a time in one
-    // frame.
+    // Flow-control state in both directions. Bytes that the owner has processed are credited to the peer in batches.
     var received: Int32 = 0
     var consumed: Int32 = 0
     /// Additional window for the large message that is arriving (`ServerSession.welcome`).
@@ -35,7 +34,7 @@ package struct ServerStream {
     /// Negative when the peer has made its windows smaller in the meantime.
     var sendWindow = 0
 
-    // The queue in which the stream waits for its turn, and its neighbours there.
+    // The send queue that the stream is in, and its neighbours there.
     var waits = Waiting.nowhere
     var previous: Int32 = -1
     var next: Int32 = -1
@@ -48,7 +47,7 @@ package struct ServerStream {
     package var deadline: UInt64 = 0
     package var object: AnyObject?
 
-    /// The room that was reserved for a large message.
+    /// The bytes reserved for a large incoming message.
     package var roomTaken = 0
     /// The bytes of a message that has not arrived completely, and since when it has been incomplete.
     package var inbound: [UInt8] = []
@@ -60,23 +59,23 @@ package struct ServerStream {
     /// How many queued bytes the session has counted for this stream.
     var counted = 0
     package internal(set) var headSent = false
-    /// The head of the answer, until it is sent.
+    /// The response head, until it is sent.
     var pendingHead = PendingHead.none
     var headBlock: [UInt8] = []
 
     enum PendingHead {
         case none
-        /// The head of a successful gRPC answer.
+        /// The head of a successful gRPC response.
         case grpc
         /// The head is in `headBlock`.
         case block
-        /// The same, and it is the whole answer.
+        /// The head is in `headBlock` and is the whole response.
         case onlyBlock
     }
 
     /// What follows the body and ends the stream.
     package var trailers: Trailers?
-    /// The owner has stopped because of a long queue, and wants to know when it is short.
+    /// The owner has paused because the queue is long, and wants a callback when it has drained.
     package var wantsRoom = false
 
     package enum Trailers {
@@ -111,7 +110,7 @@ package struct ServerStream {
         }
     }
 
-    /// Whether the length of the body is the announced one, or can still become so.
+    /// Whether the body length equals content-length or, before the end, does not exceed it.
     func fitsAnnounced(ended: Bool) -> Bool {
         places.announcedBytes < 0 || (ended ? bodyBytes == places.announcedBytes : bodyBytes <= places.announcedBytes)
     }

@@ -1,7 +1,7 @@
-// Keeps the buffers of large answers for later ones. Growing a new buffer each time costs more than the answer itself: every
-// doubling copies the content, and the kernel clears and maps fresh memory page by page.
+// A pool of buffers for large responses. Growing a new buffer each time costs more than the response itself: every doubling copies the
+// content, and the kernel clears and maps fresh memory page by page.
 //
-// All sessions of a loop share one. The amount that is kept is bounded, so that a burst of large answers does not stay in memory.
+// All sessions of a loop share one pool. Its size is bounded, so that a burst of large responses does not pin memory.
 
 package final class SpareBuffers {
     /// Smaller buffers stay with their streams, and larger ones are rare.
@@ -13,14 +13,14 @@ package final class SpareBuffers {
 
     package init() {}
 
-    /// Returns a buffer for a large answer, which may be a new one.
+    /// Returns a pooled buffer, or a new empty one.
     package func take() -> [UInt8] {
         guard let buffer = buffers.popLast() else { return [] }
         bytes -= buffer.capacity
         return buffer
     }
 
-    /// Takes over the memory of a buffer, whose content is lost.
+    /// Returns a buffer's memory to the pool, discarding its content.
     package func give(_ buffer: inout [UInt8]) {
         var mine: [UInt8] = []
         swap(&mine, &buffer)

@@ -1,5 +1,5 @@
-// Streams that wait for the same thing, the oldest first. The list runs through the streams themselves, so that a stream that is
-// closed leaves it at once and no list grows beyond the number of streams.
+// A FIFO queue of streams. It is an intrusive linked list, so a closed stream is removed in constant time and the queue cannot outgrow the
+// number of streams.
 
 import Primitives
 

@@ -1,5 +1,5 @@
-// Limits the memory of the streams of all sessions of a loop. Opening a stream costs a client some twenty bytes and us a kilobyte,
-// or more with a large head. Honest clients may open thousands of streams, so the limit is on memory, not on their number:
+// The memory budget for the streams of all sessions on a loop. Opening a stream costs a client about twenty bytes and the server a
+// kilobyte, or more with a large head. Legitimate clients may open thousands of streams, so memory is limited rather than their number:
 //
 //   - one session: 128 MiB, which are a hundred thousand streams with ordinary heads
 //   - all together: 1 GiB; when that is in use, a session still gets as much as a busy client needs
@@ -14,7 +14,7 @@ package final class StreamRoom {
 
     package init(kilobytesMax: Int = 1 << 20) { self.kilobytesMax = kilobytesMax }
 
-    /// `held`: how much the session already had before this request.
+    /// Reserves `count` kilobytes. `held`: the kilobytes that the session has already reserved.
     func take(_ count: Int, held: Int) -> Bool {
         guard held + count <= StreamRoom.perSessionMax else { return false }
         guard kilobytes + count <= kilobytesMax || held + count <= StreamRoom.alwaysGiven else { return false }
@@ -22,7 +22,7 @@ package final class StreamRoom {
         return true
     }
 
-    /// For a session that comes from another loop with what it has.
+    /// Takes over the reservation of a session that moves here from another loop.
     func adopt(_ count: Int) { kilobytes += count }
 
     func give(_ count: Int) { kilobytes -= count }

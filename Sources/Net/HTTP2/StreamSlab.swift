@@ -16,7 +16,7 @@ import Primitives
 
     deinit { freeChunks() }
 
-    /// Nobody may still hold a pointer to a stream; the slots start anew.
+    /// Frees all streams and resets the slots. No pointer to a stream may be in use.
     mutating func removeAll() {
         freeChunks()
         unsafe chunks = []

@@ -18,19 +18,18 @@ package enum CipherSuites {
         return result
     }
 
-    /// Whether HTTP/2 works with these suites. It forbids all others, and without one of the first kind clients may refuse to
-    /// connect.
+    /// Whether these suites include one that HTTP/2 requires (ECDHE with AES-128-GCM). Without one, clients may refuse to connect.
     package static func allowsHTTP2(_ names: [String]) -> Bool {
         names.isEmpty || names.contains { $0.hasPrefix("TLS_ECDHE_") && $0.hasSuffix("_WITH_AES_128_GCM_SHA256") }
     }
 
-    /// The suites without any configuration: only those with forward secrecy and authenticated encryption.
+    /// The default suites: only those with forward secrecy and authenticated encryption.
     static let defaults = [
         "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-RSA-AES128-GCM-SHA256", "ECDHE-ECDSA-AES256-GCM-SHA384",
         "ECDHE-RSA-AES256-GCM-SHA384", "ECDHE-ECDSA-CHACHA20-POLY1305", "ECDHE-RSA-CHACHA20-POLY1305",
     ]
 
-    /// An empty text means that the name has no effect here.
+    /// An empty string means that the name is accepted but has no effect.
     private static let table: [String: String] = [
         "TLS_RSA_WITH_RC4_128_SHA": "",
         "TLS_RSA_WITH_3DES_EDE_CBC_SHA": "DES-CBC3-SHA",

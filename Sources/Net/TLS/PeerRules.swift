@@ -1,5 +1,5 @@
-// Decides who may be at the other end of a connection. It checks the chain as OpenSSL judges it, then revocation by serial number,
-// then allowed names and hosts, and for members that connect to us the address from which they came.
+// Verifies the peer's certificate: first the chain (by OpenSSL), then revocation by serial number, then the allowed names and hosts, and,
+// for incoming connections from members, the source address.
 
 import COpenSSL
 import Crypto
@@ -7,11 +7,11 @@ import Linux
 import Primitives
 
 enum PeerRules {
-    /// Called during the handshake. Returns 1 to go on; otherwise the peer gets an alert, and the session reports the reason.
+    /// Called during the handshake. Returns 1 to accept; otherwise the peer gets an alert, and the session reports the reason.
     static func verify(_ store: OpaquePointer, _ material: TLSMaterial) -> Int32 {
         let ssl = unsafe X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx())
         let session = unsafe TLSSession.of(OpaquePointer(ssl))
-        // Without verification, for example when a client was told to skip it, none of these rules apply.
+        // None of these rules apply if verification is disabled, for example with `insecureSkipVerify`.
         guard material.configuration.verification == .required else { return 1 }
         let purpose = material.configuration.role == .server ? X509_PURPOSE_SSL_CLIENT : X509_PURPOSE_SSL_SERVER
         guard unsafe Namesake.verify(store, purpose: purpose) == 1 else {
@@ -31,8 +31,8 @@ enum PeerRules {
         return 0
     }
 
-    /// Checks the rules that go beyond the chain. When a client resumes a session, it also checks the certificate from the
-    /// beginning of that session.
+    /// Checks the rules other than chain validity. A client that resumes a session also applies them to the certificate from the original
+    /// handshake.
     static func judge(_ leaf: Certificate, _ material: TLSMaterial) -> TLSFailure.Certificate? {
         let configuration = material.configuration
         if let revocation = material.revocation, revocation.contains(leaf.serial) {
@@ -83,7 +83,7 @@ package enum PeerAddressRule {
         return dnsNames.contains { !$0.hasPrefix("*") && forward($0).contains(remote) }
     }
 
-    /// Why a certificate is not accepted, in the words of etcd's log, which people search for.
+    /// The reason for rejecting a certificate, worded as in etcd's log because operators search for that text.
     package static func refusal(_ peer: TLSPeer, remoteHost: String) -> String {
         guard peer.dnsNames.isEmpty else {
             let names = peer.dnsNames.map { "\"\($0)\"" }.joined(separator: " ")

@@ -1,4 +1,4 @@
-// The settings of one side of TLS, as a value made from flags. `TLSContext` uses them to shake hands.
+// The TLS settings of a server or client, built from flags. `TLSContext` creates sessions from them.
 
 import Crypto
 
@@ -10,7 +10,7 @@ package enum TLSVersion: String, Sendable, Comparable {
         package var description: String { "unexpected TLS version \"\(name)\" (must be one of: TLS1.2, TLS1.3)" }
     }
 
-    /// An empty text means nil, which is the library's own limit.
+    /// Returns nil for an empty string, which selects the library's default.
     package static func parse(_ name: String) throws(Unknown) -> TLSVersion? {
         if name.isEmpty { return nil }
         guard let version = TLSVersion(rawValue: name) else { throw Unknown(name: name) }
@@ -24,14 +24,14 @@ package struct TLSConfiguration: Sendable, Equatable {
     package enum Role: Sendable, Equatable { case server, client }
 
     package enum PeerVerification: Sendable, Equatable {
-        /// Servers ask for no certificate, and clients accept any.
+        /// Servers request no client certificate, and clients accept any server certificate.
         case none
         /// The peer must present a certificate from a trusted CA.
         case required
     }
 
     package var role: Role
-    /// Servers need a certificate; clients present theirs when asked. The whole chain is in one PEM file, leaf first.
+    /// Required for servers; clients present it on request. The whole chain is in one PEM file, leaf first.
     package var certificateFile = ""
     package var keyFile = ""
     /// PEM bundles with trusted CAs; empty for the system's own.
@@ -50,7 +50,7 @@ package struct TLSConfiguration: Sendable, Equatable {
     package var applicationProtocols: [String] = []
     /// Clients verify this name instead of the host to which they connect.
     package var serverName = ""
-    /// Refuse keys that every user can read.
+    /// Reject key files that are world-readable.
     package var refusesOpenKeys = false
 
     package static func server(
@@ -82,7 +82,7 @@ package struct TLSConfiguration: Sendable, Equatable {
         self.verification = verification
     }
 
-    /// Finds contradictions that show without reading any file.
+    /// Validates the settings without reading any file.
     package func check() throws(TLSError) {
         if certificateFile.isEmpty != keyFile.isEmpty {
             throw .configuration("certificate and key must be given together (certificate \"\(certificateFile)\", key \"\(keyFile)\")")

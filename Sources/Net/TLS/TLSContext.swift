@@ -1,6 +1,6 @@
-// Creates TLS sessions. Before each one it checks whether the files have changed (by size, times or identity), and if so reads them
-// all again together. If they do not fit together, for example in the middle of a renewal, it keeps the old ones, reports it, and
-// tries again when the files change next. Existing sessions keep their certificates.
+// Creates TLS sessions and reloads certificates. Before each session it checks whether the files have changed (size, timestamps or inode),
+// and if so reloads them all together. If they are inconsistent, for example in the middle of a renewal, it keeps the old ones, reports the
+// error, and retries when the files change again. Existing sessions keep their certificates.
 
 import CLinux
 import Crypto
@@ -48,7 +48,7 @@ package final class TLSContext: Sendable {
     /// Creates a session for an accepted connection.
     package func makeServerSession() -> TLSSession {
         invariant(configuration.role == .server, "a server's context")
-        // A client that is not asked for a certificate has none that could be revoked.
+        // Revocation needs to be checked only if clients must present a certificate.
         return TLSSession(current(), host: nil, ticket: nil, context: configuration.verification == .required ? self : nil)
     }
 
@@ -58,7 +58,7 @@ package final class TLSContext: Sendable {
         return TLSSession(current(), host: configuration.serverName.isEmpty ? host : configuration.serverName, ticket: ticket)
     }
 
-    /// The certificate that peers see, for metrics and warnings about its end.
+    /// The certificate presented to peers, for metrics and expiry warnings.
     package var certificate: Certificate? { state.withLock { $0.material.certificate } }
 
     /// How often new files were loaded.
@@ -67,13 +67,13 @@ package final class TLSContext: Sendable {
     /// Why the files on disk are not in use; nil when they are.
     package var reloadFailure: TLSError? { state.withLock { $0.failure } }
 
-    /// Whether the revocation list contained anything at the last look.
+    /// Whether the revocation list was non-empty at the last reload.
     var hasRevocations: Bool {
         lookAgain()
         return state.withLock { $0.material.revocation?.isEmpty == false }
     }
 
-    /// Whether an authority has been removed from the files since `material` was read.
+    /// Whether a CA has been removed from the trust bundles since `material` was loaded.
     func hasDistrusted(since material: TLSMaterial) -> Bool {
         lookAgain()
         return state.withLock { $0.material.distrusts != material.distrusts }
@@ -82,13 +82,13 @@ package final class TLSContext: Sendable {
     /// `chain`: the chain that was verified when the connection began.
     func trusts(_ chain: [Certificate]) -> Bool {
         let trusted = state.withLock { $0.material.authorities }
-        // Without a bundle the system's authorities count, which only a new handshake can check.
+        // Without a bundle the system's CAs apply, and only a new handshake can check those.
         return trusted.isEmpty || chain.contains { trusted.contains($0.fingerprint) }
     }
 
     func revokes(_ leaf: Certificate) -> Bool { state.withLock { $0.material.revocation }?.contains(leaf.serial) == true }
 
-    /// Every connection asks once a second, so the files are checked once for all of them.
+    /// Checks the files at most about once a second, because every open connection calls this once a second.
     private func lookAgain() {
         let now = Clock.monotonic()
         let isDue = state.withLock { state in
@@ -111,7 +111,7 @@ package final class TLSContext: Sendable {
         guard stamp != state.stamp, stamp != state.rejected else { return nil }
         do throws(TLSError) {
             let material = try TLSMaterial(configuration, after: state.material)
-            // Files that changed while they were being read may not match. They are read again at the next look.
+            // Files that changed while they were being read may be inconsistent, so they are read again at the next check.
             state.stamp = Self.stamp(files) == stamp ? stamp : Stamp()
             state.material = material
             state.rejected = nil
@@ -149,7 +149,7 @@ package enum TLSContextEvent: Sendable, CustomStringConvertible {
 
     package var description: String {
         switch self {
-        case .reloaded: "certificates were read again"
+        case .reloaded: "certificates were reloaded"
         case .rejected(let error): "new certificate files are not used, and the old ones stay in use: \(error)"
         }
     }

@@ -7,7 +7,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
     case nothingInCommon(String)
     case noCertificate
     case certificate(Certificate)
-    /// The peer refused the connection and gave a reason.
+    /// The peer rejected the connection with a TLS alert.
     case refusedByPeer(alert: String)
     /// The connection ended during the handshake.
     case ended
@@ -38,7 +38,7 @@ package enum TLSFailure: Error, Equatable, Sendable, CustomStringConvertible {
                     + allowed.joined(separator: ", ")
             case .hostNotAllowed(let allowed):
                 "client certificate authentication failed: certificate is for none of the allowed hosts: \(allowed.joined(separator: ", "))"
-            case .remoteAddress(let address): "certificate does not fit the remote address \(address)"
+            case .remoteAddress(let address): "certificate does not match the remote address \(address)"
             case .wrongUsage: "certificate is not meant for this use (extended key usage)"
             case .chain(let reason): reason
             }

@@ -11,9 +11,9 @@ import Primitives
     let revocation: RevocationList?
     /// The certificate that peers see.
     let certificate: Certificate?
-    /// The fingerprints of the certificates in the bundles; empty when the system's are trusted, or nobody is checked.
+    /// The fingerprints of the CAs in the trust bundles; empty if the system's CAs are trusted or verification is off.
     let authorities: Set<[UInt8]>
-    /// How often an authority had been removed from the files of this context before these were read.
+    /// The number of reloads of this context, up to this one, that removed a CA.
     let distrusts: Int
     private let owned: OwnedContext
     var context: OpaquePointer { unsafe owned.pointer }
@@ -118,9 +118,9 @@ import Primitives
         unsafe SSL_CTX_set_cert_verify_callback(context, verifyChain, Unmanaged.passUnretained(self).toOpaque())
         switch configuration.role {
         case .server:
-            // Tickets are used instead of a cache, so that resumption costs no memory here. There are none where clients must show
-            // a certificate: a client that resumes shows nothing, and the earlier checks (the dates of the whole chain, its
-            // authorities) would not be repeated. A full handshake costs some hundred microseconds more, once per connection.
+            // Resumption uses tickets instead of a session cache, so it costs the server no memory. Tickets are disabled if clients must
+            // present a certificate: a resuming client presents none, so the chain's validity dates and CAs would not be checked again. A
+            // full handshake costs a few hundred microseconds more, once per connection.
             unsafe covey_session_cache(context, Int(SSL_SESS_CACHE_OFF))
             unsafe SSL_CTX_set_num_tickets(context, asksPeer ? 0 : 1)
             if asksPeer { unsafe SSL_CTX_set_options(context, SSLOption.noTicket) }
@@ -166,9 +166,9 @@ enum SSLOption {
     static let noRenegotiation: UInt64 = 1 << 30
 }
 
-// MARK: C's way in
+// MARK: OpenSSL callbacks
 
-/// Called instead of OpenSSL's verification: that, and then our own rules.
+/// Replaces OpenSSL's verification callback: verifies the chain, and then applies `PeerRules`.
 private func verifyChain(_ store: OpaquePointer?, _ argument: UnsafeMutableRawPointer?) -> Int32 {
     unsafe Unmanaged<TLSMaterial>.fromOpaque(argument.unsafelyUnwrapped)._withUnsafeGuaranteedRef { material in
         unsafe PeerRules.verify(store.unsafelyUnwrapped, material)
@@ -188,7 +188,7 @@ private func selectProtocol(
     }
 }
 
-/// A client got a ticket: its session keeps it. Returning 1 takes over the reference.
+/// Stores a new ticket in the client's session. Returning 1 takes ownership of the reference.
 private func keepTicket(_ ssl: OpaquePointer?, _ ticket: OpaquePointer?) -> Int32 {
     guard let session = unsafe TLSSession.of(ssl), let ticket = unsafe ticket else { return 0 }
     unsafe session.ticket = TLSTicket(owned: ticket)

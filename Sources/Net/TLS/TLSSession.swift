@@ -2,7 +2,7 @@
 //
 //   handshaking -> established -> closed            (close_notify from either side)
 //        |              |
-//        +--> failed <--+                           (`reason` says why)
+//        +--> failed <--+                           (the cause is in `reason`)
 //
 // No bytes are copied beyond OpenSSL's own copies. Its BIO reads from the caller's bytes and writes to the caller's buffer
 // directly, so an idle connection keeps no transport buffers at all.
@@ -23,7 +23,7 @@ import Primitives
     let wantedHost: String?
 
     private let material: TLSMaterial
-    /// Knows newer files; nil when nobody needs them.
+    /// Provides the current revocation list and CAs; nil if the session does not need them.
     private let context: TLSContext?
     /// Freed in deinit together with its BIO.
     private let ssl: OpaquePointer
@@ -71,8 +71,7 @@ import Primitives
         }
     }
 
-    /// A server that resumes shows no certificate. The earlier one must therefore still be valid; otherwise a full handshake is
-    /// made.
+    /// A server presents no certificate when a session is resumed. So resume only if its earlier certificate is still valid.
     private func mayResume(_ ticket: TLSTicket) -> Bool {
         guard material.configuration.verification == .required else { return true }
         guard let leaf = ticket.certificate, !ticket.isExpired(now: Int64(Clock.wall() / 1_000_000_000)) else { return false }
@@ -204,7 +203,7 @@ import Primitives
 
     func refuse(_ reason: TLSFailure.Certificate) { refusal = reason }
 
-    // MARK: Facts
+    // MARK: Session properties
 
     package var negotiatedProtocol: String? {
         var name: UnsafePointer<UInt8>?
@@ -224,7 +223,7 @@ import Primitives
 
     package var isResumed: Bool { unsafe SSL_session_reused(ssl) == 1 }
 
-    /// The server name that the client asked for (SNI).
+    /// The server name that the client requested (SNI).
     package var requestedServerName: String? {
         unsafe SSL_get_servername(ssl, TLSEXT_NAMETYPE_host_name).map { unsafe String(cString: $0) }
     }
@@ -242,7 +241,7 @@ import Primitives
         material.configuration.verification == .required ? peerCertificate()?.issuer : nil
     }
 
-    /// The certificate belongs to a host, and names no user.
+    /// Whether the peer's certificate identifies a cluster host rather than a user.
     package var peerIsHost: Bool {
         material.configuration.verification == .required && peerCertificate()?.units.contains(Certificate.hostUnit) == true
     }
@@ -253,13 +252,13 @@ import Primitives
         return context.revokes(leaf)
     }
 
-    /// The peer's authority was trusted when the connection began, but no longer is.
+    /// Whether the peer's CA was trusted at the handshake but has since been removed from the trust bundles.
     package var isDistrusted: Bool {
         guard let context, state == .established, context.hasDistrusted(since: material), let peer = peer() else { return false }
         return !context.trusts(peer.chain)
     }
 
-    /// For a client: the subjects of the authorities whose certificates the server accepts. Empty when it did not ask for one.
+    /// For a client: the subjects of the CAs that the server accepts. Empty if the server requested no certificate.
     package var acceptedAuthorities: [String] {
         guard material.configuration.role == .client, let names = unsafe SSL_get0_peer_CA_list(ssl) else { return [] }
         return unsafe (0..<covey_subjects_count(names)).map { unsafe Certificate.oneLine(covey_subjects_at(names, $0)) }
@@ -270,7 +269,7 @@ import Primitives
         return unsafe Certificate(owned: pointer)
     }
 
-    /// The peer's identity; nil when no certificate was shown.
+    /// The peer's identity; nil if it presented no certificate.
     package func peer() -> TLSPeer? {
         guard let leaf = peerCertificate() else { return nil }
         let isVerified = material.configuration.verification == .required
@@ -283,7 +282,7 @@ import Primitives
         return TLSPeer(leaf, chain: chain, isVerified: isVerified)
     }
 
-    // MARK: C's way in
+    // MARK: OpenSSL callbacks
 
     /// Returns the session of an SSL object. It outlives every call of that object.
     static func of(_ ssl: OpaquePointer?) -> TLSSession? {

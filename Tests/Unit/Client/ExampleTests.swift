@@ -59,7 +59,7 @@ import Testing
             }
         }
         var bytes = 0
-        for try await piece in client.snapshot(of: client.configuration.endpoints[0]) { bytes += piece.bytes.count }
+        for try await chunk in client.snapshot(of: client.configuration.endpoints[0]) { bytes += chunk.bytes.count }
         client.close()
         #expect(bytes % 512 == 32)
     }

@@ -100,7 +100,7 @@ struct BadFrames: Sendable, CustomTestStringConvertible {
         BadFrames(
             "CONTINUATION of another stream", [.request(1, flags: 0), Frame(.continuation, flags: 4, stream: 3)],
             .goAway([Code.protocolError])),
-        BadFrames("CONTINUATION of nothing", [Frame(.continuation, flags: 4, stream: 1)], .goAway([Code.protocolError])),
+        BadFrames("CONTINUATION without HEADERS", [Frame(.continuation, flags: 4, stream: 1)], .goAway([Code.protocolError])),
         BadFrames(
             "padding longer than the frame", [.request(1), Frame(.data, flags: Frame.padded, stream: 1, [9, 1, 1])],
             .goAway([Code.protocolError])),

@@ -310,8 +310,8 @@ private final class Scripted: EventHandler {
     }
 
     @Test(arguments: [
-        ("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno", "opens no tunnel to https://nowhere.invalid:443: 403 Forbidden"),
-        ("HTTP/1.1 200 OK\r\n\r\nhello", "says more than that there is a tunnel"),
+        ("HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno", "refused a tunnel to https://nowhere.invalid:443: 403 Forbidden"),
+        ("HTTP/1.1 200 OK\r\n\r\nhello", "sent unexpected data after its CONNECT response"),
         ("", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
         ("HTTP/1.1 100 Continue\r\n\r\n", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
         ("SSH-2.0\r\n\r\n", "\(HTTPError.statusLine)"),

@@ -6,14 +6,14 @@ import Primitives
 /// Receives the results of a call: first the messages, then the end, once.
 package protocol GRPCCallReceiver: AnyObject {
     func message(_ bytes: RawSpan)
-    /// Called when the queue of outgoing bytes is short again.
+    /// Called when the send queue has drained.
     func writable()
     func ended(_ outcome: GRPCCallOutcome)
 }
 
 package struct GRPCCallOutcome: Sendable {
     package var status: GRPCStatus
-    /// The server has certainly not started the call, so even a request that must not happen twice may be repeated.
+    /// The server has certainly not started the call, so even a request that is not idempotent may be retried.
     package var notProcessed = false
 
     package init(_ status: GRPCStatus, notProcessed: Bool = false) {

@@ -29,7 +29,7 @@ extension GRPCClientConnection {
         dialler.markDirty(self)
     }
 
-    /// The caller has lost interest; the rest of the stream is ended.
+    /// Resets the stream of a call that the caller has cancelled.
     func abandon(_ call: GRPCClientCall) {
         giveBack(call)
         session.reset(call.slot)
@@ -50,7 +50,7 @@ extension GRPCClientConnection {
         }
     }
 
-    /// Ends the call because of an error on this side.
+    /// Ends the call because of a local error.
     private func abort(_ call: GRPCClientCall, _ status: GRPCStatus) {
         guard !call.isOver else { return }
         abandon(call)
@@ -115,7 +115,7 @@ extension GRPCClientConnection: ClientSessionOwner {
             status = GRPCStatus(.unknown, "malformed grpc-status: \(String(decoding: number, as: UTF8.self))")
         }
         if status.isOK && !call.deframer.isBetweenMessages { status = GRPCDeframer.truncated }
-        // If the server answers before the request is complete, it does not want the rest.
+        // If the server responds before the request is complete, it does not want the remainder.
         if !call.sendingIsOver { session.reset(slot) }
         call.end(GRPCCallOutcome(status))
     }

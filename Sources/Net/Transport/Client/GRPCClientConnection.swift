@@ -4,8 +4,8 @@
 //        |            |           |         |          |          ^
 //        +------------+-----------+---------+----------+----------+
 //
-// `greeting` ends with the server's SETTINGS, so a port that accepts connections but stays silent or speaks another protocol never
-// becomes ready. The texts of failures are those of Go's gRPC clients, because operators search for them.
+// `greeting` ends with the server's SETTINGS, so a port that accepts connections but sends nothing, or uses another protocol, never becomes
+// ready. Error texts match those of Go's gRPC clients, because operators search for them.
 //
 // A connection always ends in `flush`, never inside a callback of the session, which must outlive the bytes it works on.
 
@@ -32,7 +32,7 @@ package final class GRPCClientConnection: EventHandler {
     private var registration: EventLoop.Registration?
     private var backlog: [UInt8] = []
     private var backlogStart = 0
-    /// Set once. The calls and the owner are told at the next flush.
+    /// The reason for closing, set once. The calls and the owner are notified at the next flush.
     private var closing: GRPCStatus?
     private var goAwayText = ""
     private var timer: TimerID?
@@ -62,7 +62,7 @@ package final class GRPCClientConnection: EventHandler {
 
     var scheme: String { tls == nil ? "http" : "https" }
 
-    /// May shorten the next handshake with this server.
+    /// A session ticket that can shorten the next TLS handshake with this server.
     package var ticket: TLSTicket? { tls?.ticket }
 
     package var openCalls: Int { state == .closed ? 0 : session.openStreams }
@@ -135,7 +135,7 @@ package final class GRPCClientConnection: EventHandler {
         guard readable else { return }
         dialler.markDirty(self)
         var turns = 0
-        // Polling is level-triggered: unread data is reported again, after other connections had their turn.
+        // Polling is level-triggered: unread data is reported again after other connections have been served.
         while turns < 4 && closing == nil {
             turns += 1
             let count = unsafe dialler.input.withUnsafeMutableBytes {
@@ -158,7 +158,7 @@ package final class GRPCClientConnection: EventHandler {
     }
 
     private func received(_ count: Int) {
-        // Borrows the dialler's buffer for this call. Nobody else reads in the meantime.
+        // Borrows the dialler's buffer for this call. No other connection reads in the meantime.
         var input: [UInt8] = []
         swap(&input, &dialler.input)
         defer { swap(&input, &dialler.input) }
@@ -177,7 +177,7 @@ package final class GRPCClientConnection: EventHandler {
         if !session.receive(bytes) { lost("the server broke the HTTP/2 protocol") }
     }
 
-    /// The meaning of a closed connection depends on how far it had come.
+    /// Reports a lost connection, with an error that depends on the connection's state.
     private func lost(_ reason: String) {
         switch state {
         case .connecting, .closed: break
@@ -191,7 +191,7 @@ package final class GRPCClientConnection: EventHandler {
 
     // MARK: Writing
 
-    /// Sends the session's pending frames. Called at the end of a turn.
+    /// Sends the session's pending frames. Called at the end of each loop iteration.
     func flush() {
         guard state != .closed, state != .connecting || closing != nil else { return }
         if closing == nil || state != .connecting { writeOut() }
@@ -290,7 +290,7 @@ package final class GRPCClientConnection: EventHandler {
                 session.ping()
                 dialler.markDirty(self)
             } else {
-                // There is nothing to supervise, so the connection counts as active.
+                // No calls are open, so no ping is needed; restart the interval.
                 lastRead = now
             }
         }
@@ -304,9 +304,9 @@ package final class GRPCClientConnection: EventHandler {
         scheduleKeepalive()
     }
 
-    // MARK: The end
+    // MARK: Closing
 
-    /// Closes the connection at the end of this turn. Open calls end with `reason`.
+    /// Closes the connection at the end of this loop iteration. Open calls end with `reason`.
     package func close(_ reason: GRPCStatus) { fail(reason) }
 
     private func fail(_ reason: GRPCStatus) {
@@ -334,7 +334,7 @@ package final class GRPCClientConnection: EventHandler {
     /// The status for calls that are still open when the connection closes.
     var closeReason: GRPCStatus? { closing }
 
-    // MARK: What the session tells of the connection
+    // MARK: Connection-level session events
 
     func greeted() {
         guard state == .greeting else { return }
@@ -357,7 +357,7 @@ package final class GRPCClientConnection: EventHandler {
     }
 }
 
-/// Names of HTTP/2 error codes, for texts.
+/// The names of HTTP/2 error codes, for error messages.
 enum HTTP2ErrorName {
     private static let names = [
         "NO_ERROR", "PROTOCOL_ERROR", "INTERNAL_ERROR", "FLOW_CONTROL_ERROR", "SETTINGS_TIMEOUT", "STREAM_CLOSED",

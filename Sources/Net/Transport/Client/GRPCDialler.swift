@@ -1,7 +1,7 @@
-// Shared by the outgoing connections of one loop: buffers, the list of connections that have something to send, and their flush at
-// the end of a turn. The loop's thread owns it.
+// Opens the outgoing gRPC connections of one loop and holds what they share: buffers, and the list of connections to flush at the end of
+// each loop iteration. The loop's thread owns it.
 //
-//     let connection = try dialler.dial(address, settings, owner)      connecting; the owner hears how it goes
+//     let connection = try dialler.dial(address, settings, owner)      connecting; the owner is notified of the result
 //     owner.connectionReady(connection)
 //     connection.start(head, receiver)                                 any number of calls
 //     owner.connectionClosed(connection, reason)                       once, last
@@ -12,11 +12,11 @@ import Primitives
 import TLS
 
 package protocol GRPCClientConnectionOwner: AnyObject {
-    /// Called when the server has answered in HTTP/2, so that calls can start.
+    /// Called when the server's HTTP/2 SETTINGS have arrived, so that calls can start.
     func connectionReady(_ connection: GRPCClientConnection)
-    /// The server accepts no new calls here; those under way continue. `tooManyPings`: it received keep-alives too often.
+    /// The server accepts no new calls on this connection; open calls continue. `tooManyPings`: the cause was too frequent keep-alives.
     func connectionDraining(_ connection: GRPCClientConnection, tooManyPings: Bool)
-    /// The connection could not be made, or was lost. Its calls have already been told.
+    /// The connection could not be established, or was lost. Its calls have already been ended.
     func connectionClosed(_ connection: GRPCClientConnection, reason: GRPCStatus)
 }
 
@@ -53,7 +53,7 @@ package final class GRPCDialler {
         loop.atEndOfTurn { [weak self] in self?.flush() }
     }
 
-    /// Starts to connect. Only errors of this machine are thrown; those of the server arrive as `connectionClosed`.
+    /// Starts to connect. Only local errors are thrown; remote failures are reported through `connectionClosed`.
     package func dial(
         _ address: SocketAddress, _ settings: Settings, tls: TLSSession?, _ owner: any GRPCClientConnectionOwner
     ) throws(SystemError) -> GRPCClientConnection {
@@ -63,7 +63,7 @@ package final class GRPCDialler {
         return connection
     }
 
-    /// Ends every connection at the end of this turn.
+    /// Closes every connection at the end of this loop iteration.
     package func closeAll(_ reason: GRPCStatus) {
         for connection in connections.values { connection.close(reason) }
     }

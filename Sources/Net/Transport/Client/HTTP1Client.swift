@@ -1,8 +1,8 @@
-// Makes requests to HTTP/1.1 servers from a loop, above all to members' peer ports. A connection stays open for a moment after a
-// request, so that the next one can use it. If the server has closed it meanwhile, a new one replaces it silently.
+// An HTTP/1.1 client on an event loop, used mainly for members' peer ports. Connections are kept briefly for reuse. If the server has
+// closed a pooled connection, the request is retried transparently on a new one.
 //
-//     let call = client.send(request, to: origin, handler)     // handler hears head, body pieces, end; or the failure
-//     call.cancel()                                            // and hears nothing more
+//     let call = client.send(request, to: origin, handler)     // handler gets head, body chunks, end; or a failure
+//     call.cancel()                                            // no more callbacks
 
 import HTTP1
 import Linux
@@ -38,7 +38,7 @@ package struct HTTPOrigin: Hashable, Sendable, CustomStringConvertible {
 
 package enum HTTPClientError: Error, Equatable, Sendable, CustomStringConvertible {
     case connect(String)
-    /// Nobody listens there, at any of the addresses.
+    /// Every address refused the connection.
     case refused(String)
     case tls(String)
     case timeout(String)
@@ -55,7 +55,7 @@ package enum HTTPClientError: Error, Equatable, Sendable, CustomStringConvertibl
         case .timeout(let what): "timeout: \(what)"
         case .closed: "connection closed by the server"
         case .malformed(let error): "\(error)"
-        case .body: "the body to send ended early"
+        case .body: "the request body ended early"
         case .stopped: "stopped"
         }
     }
@@ -63,17 +63,17 @@ package enum HTTPClientError: Error, Equatable, Sendable, CustomStringConvertibl
 
 /// A request's body that is too large to keep in memory.
 package protocol HTTP1BodySource: AnyObject {
-    /// Appends the next piece of the body, of a few hundred KiB at most.
+    /// Appends the next chunk of the body, at most a few hundred KiB.
     func produce(into output: inout Bytes) -> HTTP1BodyProgress
 }
 
 package enum HTTP1BodyProgress: Equatable, Sendable {
     case more
-    /// There is nothing to send now. `HTTP1ClientCall.bodyReady` will say when there is.
+    /// No data is available now. The source calls `HTTP1ClientCall.bodyReady` when there is more.
     case wait
-    /// The appended piece was the last.
+    /// The appended chunk was the last.
     case end
-    /// The connection is cut, so that the server cannot take the part it has for the whole.
+    /// The source failed. The connection is aborted, so that the server cannot mistake the partial body for a complete one.
     case failed
 }
 
@@ -90,11 +90,11 @@ package struct HTTP1ClientRequest {
     package var body: Body
     /// The time limit for the whole request; zero for none.
     package var timeout: UInt64 = 0
-    /// How long no byte may move in either direction; zero for no limit.
+    /// The request fails if no byte is sent or received for this long; zero for no limit.
     package var silenceTimeout: UInt64 = 0
     /// The request may use a kept connection, and is sent again if that turns out to be closed.
     package var usesPool = true
-    /// The answer is read even in the middle of long turns; see `EventLoop.serveUrgent`.
+    /// The response is read even during long loop iterations; see `EventLoop.serveUrgent`.
     package var isUrgent = false
 
     package init(_ method: String, _ target: String, fields: HTTPFields = [], body: Body = .none) {
@@ -105,16 +105,16 @@ package struct HTTP1ClientRequest {
     }
 }
 
-/// Receives the answer. It is called on the loop, never from inside `send`, and hears nothing after `ended` or `failed`.
+/// Receives the response. Callbacks run on the loop, never from inside `send`, and stop after `ended` or `failed`.
 package protocol HTTP1ResponseHandler: AnyObject {
     func head(_ head: HTTPResponseHead)
-    /// Borrowed.
+    /// The bytes are valid only during the call.
     func body(_ bytes: RawSpan)
     func ended()
     func failed(_ error: HTTPClientError)
 }
 
-/// One request under way.
+/// A request in flight.
 package final class HTTP1ClientCall {
     let request: HTTP1ClientRequest
     let origin: HTTPOrigin
@@ -155,7 +155,7 @@ package final class HTTP1Client {
     package struct Limits: Sendable {
         /// The time limit for resolving, connecting, a proxy's tunnel and the TLS handshake together.
         package var connectTimeout: UInt64 = 2_000_000_000
-        /// Shorter than on the other side, because members close idle connections after five seconds.
+        /// Shorter than the server's, because members close idle connections after five seconds.
         package var idleTimeout: UInt64 = 4_000_000_000
         package var idlePerOrigin = 8
         /// The address of this host from which to connect. Without it, the kernel chooses one.
@@ -211,7 +211,7 @@ package final class HTTP1Client {
         if ticker == nil { scheduleTick() }
     }
 
-    /// Called when a kept connection was closed before any part of the answer arrived.
+    /// Retries a call whose pooled connection was closed before any part of the response arrived.
     func again(_ call: HTTP1ClientCall) { dial(call) }
 
     func park(_ connection: HTTP1ClientConnection) {

@@ -2,8 +2,8 @@
 //
 //     resolving -> connecting -> (tunnelling ->) handshaking -> busy <-> idle -> closed
 //
-// Output is written at once. What the socket does not take waits in `backlog`, and a streamed body is asked for more only when
-// nothing waits.
+// Output is written immediately. Bytes that the socket does not accept wait in `backlog`, and more of a streamed body is produced only when
+// the backlog is empty.
 
 import Glibc
 import HTTP1
@@ -52,7 +52,7 @@ final class HTTP1ClientConnection: EventHandler {
     func start(_ call: HTTP1ClientCall) {
         self.call = call
         call.connection = self
-        // `send` itself reports nothing. Failures that are known at once are reported in the next turn.
+        // `send` must not invoke the handler, so even immediate failures are reported in the next loop iteration.
         client.loop.schedule(after: 0) { [self] in if state == .resolving { resolve() } }
     }
 
@@ -110,7 +110,7 @@ final class HTTP1ClientConnection: EventHandler {
         if client.proxy == nil { handshake() } else { askForTunnel() }
     }
 
-    /// Asks the proxy to pass on the encrypted bytes.
+    /// Sends CONNECT to the proxy, to tunnel the TLS connection.
     private func askForTunnel() {
         state = .tunnelling
         parser.requestMethod = "CONNECT"
@@ -126,10 +126,10 @@ final class HTTP1ClientConnection: EventHandler {
             while let event = try parser.next(bytes, &at) {
                 guard case .head(let head) = event else { continue }
                 guard (200..<300).contains(head.status) else {
-                    return fail(.connect("\(nextHop) opens no tunnel to \(origin): \(head.status) \(head.reason)"))
+                    return fail(.connect("\(nextHop) refused a tunnel to \(origin): \(head.status) \(head.reason)"))
                 }
-                // No server behind the proxy has a reason to speak first.
-                guard at == bytes.byteCount else { return fail(.connect("\(nextHop) says more than that there is a tunnel")) }
+                // A TLS server never sends first, so any bytes after the proxy's response are an error.
+                guard at == bytes.byteCount else { return fail(.connect("\(nextHop) sent unexpected data after its CONNECT response")) }
                 parser = HTTPResponseParser(limits: parser.limits)
                 return handshake()
             }
@@ -211,7 +211,7 @@ final class HTTP1ClientConnection: EventHandler {
     // MARK: Reading
 
     func ready(readable: Bool, writable: Bool) {
-        // Called while another connection is using the buffer, so the data stays where it is.
+        // This is a re-entrant call while another connection uses the shared buffer, so leave the data in the socket.
         if client.input.isEmpty { return }
         if state == .connecting { return connected() }
         if writable {
@@ -225,7 +225,7 @@ final class HTTP1ClientConnection: EventHandler {
             let room = client.input.count
             let count = unsafe client.input.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
             if count > 0 {
-                // The time of the turn may be too old here.
+                // The loop's cached time may be stale here.
                 lastActivity = Clock.monotonic()
                 received(count)
                 if count < room { return }
@@ -294,7 +294,7 @@ final class HTTP1ClientConnection: EventHandler {
         } catch { lost(.closed) }
     }
 
-    /// Called when the answer is complete.
+    /// Called when the response is complete.
     private func responded() {
         guard let call else { return }
         self.call = nil
@@ -372,7 +372,7 @@ final class HTTP1ClientConnection: EventHandler {
             } else if errno == EAGAIN {
                 break
             } else {
-                // The server may have sent an answer that explains this. It is read before the connection ends.
+                // The server may have sent a response that explains the write error. It is read before the connection closes.
                 source = nil
                 wantsMore = false
                 return bytes.count
@@ -388,7 +388,7 @@ final class HTTP1ClientConnection: EventHandler {
         client.loop.change(registration, readable: true, writable: waits)
     }
 
-    // MARK: Time and the end
+    // MARK: Timeouts and closing
 
     func tick(_ now: UInt64) {
         switch state {
@@ -400,12 +400,12 @@ final class HTTP1ClientConnection: EventHandler {
         case .busy:
             guard let call else { return }
             let silence = call.request.silenceTimeout
-            if silence > 0 && now > lastActivity + silence { return fail(.timeout("no word from \(origin)")) }
-            if now > call.deadline { fail(.timeout("no answer from \(origin)")) }
+            if silence > 0 && now > lastActivity + silence { return fail(.timeout("no data from \(origin)")) }
+            if now > call.deadline { fail(.timeout("no response from \(origin)")) }
         }
     }
 
-    /// Closes the connection without telling the handler.
+    /// Closes the connection without notifying the handler.
     func cut() {
         call?.handler = nil
         close()

@@ -1,5 +1,4 @@
-// Makes requests to one HTTP server, one at a time, for a thread that waits for the answer. It has a loop of its own, which runs
-// only while it waits.
+// A blocking HTTP client for one server, with one request at a time. It has its own event loop, which runs only during a request.
 
 import HTTP1
 import Linux
@@ -16,7 +15,7 @@ package final class HTTPDoor {
     package let origin: HTTPOrigin
     private let loop: EventLoop
     private let client: HTTP1Client
-    /// How long no byte may move in either direction before a request is given up.
+    /// A request fails if no byte is sent or received for this many nanoseconds.
     private let silence: UInt64
 
     package init(_ origin: HTTPOrigin, trustedCA: String?, patienceSeconds: UInt64 = 30) throws(TLSError) {
@@ -57,7 +56,7 @@ package final class HTTPDoor {
         request.silenceTimeout = silence
         let listener = Listener(loop)
         _ = client.send(request, to: origin, listener)
-        // On the same machine a refusal may be known at once, and then the loop would never be stopped.
+        // A local connection may be refused immediately; the loop would then never be stopped.
         if listener.result == nil { loop.run() }
         return listener.result ?? .failure(.stopped)
     }

@@ -1,4 +1,4 @@
-// A request that is being answered: a small value that may outlive the request. Answering a request that is gone does nothing.
+// A handle for a request in progress. It is a small value that may outlive the request; responding to a finished request does nothing.
 
 import GRPC
 import HTTP2
@@ -15,14 +15,14 @@ extension Call {
     init(of connection: Int32) { self.init(connection: connection, slot: 0, serial: .max) }
 }
 
-/// Is told when a call ends before it was answered: the client cancelled it, its deadline passed, or the connection broke.
+/// Notified when a call ends before its response: the client cancelled it, its deadline passed, or the connection broke.
 package protocol CallObserver: AnyObject {
     func cancelled(_ call: Call)
 }
 
 /// The service's side of one streaming call. It is created when the call starts and released when the call is over.
 package protocol StreamHandler: AnyObject {
-    /// Called for each message of the client, which is borrowed.
+    /// Called for each client message. The bytes are valid only during the call.
     func message(_ message: RawSpan)
     /// Called when the client has sent its last message.
     func halfClosed()
@@ -33,17 +33,17 @@ package protocol StreamHandler: AnyObject {
     func writable()
 }
 
-/// Takes the body of an HTTP/1.1 request in pieces. It is released when the body is complete or the call has been answered.
+/// Receives the body of an HTTP/1.1 request in chunks. It is released when the body is complete or the response has been sent.
 package protocol HTTPBodyReceiver: AnyObject {
-    /// Borrowed.
+    /// The bytes are valid only during the call.
     func received(_ bytes: RawSpan)
     /// Called when the body is complete. Only now can the connection take another request.
     func ended()
-    /// The connection broke, or the data is not a valid body. Nothing follows, and nobody can be answered.
+    /// The connection broke, or the body is malformed. No more callbacks follow, and no response can be sent.
     func failed()
 }
 
-/// Who is at the other end of a connection.
+/// The identity of the peer of a connection.
 package struct PeerIdentity: Sendable, Equatable {
     package var address: String
     /// The name in the verified client certificate; nil without one.
@@ -71,7 +71,7 @@ package struct PeerIdentity: Sendable, Equatable {
     }
 }
 
-/// What a handler can ask about its call while it receives it.
+/// The deadline, peer and metadata of a call. Valid only while the handler is being invoked.
 package struct CallContext {
     package let call: Call
     /// Monotonic nanoseconds; zero when there is none.
@@ -90,7 +90,7 @@ package struct CallContext {
         }
     }
 
-    /// A verified client certificate says who it is. (Asked for each call: `peer` would copy all that is known.)
+    /// Whether the peer has a verified certificate with a common name. Runs for every call, so it avoids copying `peer`.
     package var hasPeerName: Bool {
         switch source {
         case .near(let connection): connection.peer.commonName != nil
@@ -110,7 +110,7 @@ package struct CallContext {
     /// The first value of a request header.
     package func metadata(_ name: StaticString) -> [UInt8]? { withMetadata { $0[name] } }
 
-    /// The same without extracting the value.
+    /// Whether the first value of a request header equals `value`, without copying it.
     package func hasMetadata(_ name: StaticString, _ value: [UInt8]) -> Bool { withMetadata { $0.has(name, value) } ?? false }
 
     package func metadataText(_ name: StaticString) -> String? {

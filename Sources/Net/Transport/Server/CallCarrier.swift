@@ -1,5 +1,5 @@
-// What a server asks of a connection, wherever it lives: on the server's loop (`ServerConnection`), or on a further one
-// (`DistantConnection`). `GRPCServer` explains each function, and calls them only for calls that are current.
+// The operations that a server performs on a connection, whether the connection is on the server's own loop (`ServerConnection`) or on an
+// I/O thread (`DistantConnection`). `GRPCServer` documents each function, and calls them only for open calls.
 
 import GRPC
 
@@ -29,7 +29,7 @@ protocol CallCarrier: AnyObject {
     func close()
 }
 
-/// What is known of a connection at one moment. Any thread may have it.
+/// A snapshot of a connection's state that can be passed between threads.
 struct ConnectionFacts: Sendable {
     var index: Int32
     var firstSerial: UInt64
@@ -53,7 +53,7 @@ extension GRPCServer {
 
     var carriers: [any CallCarrier] { connections.indices.compactMap { carrier(Int32($0)) } }
 
-    /// Of all connections. It waits for further loops.
+    /// Returns a snapshot of every connection. Blocks until the I/O threads have responded.
     func facts() -> [ConnectionFacts] {
         let near = connections.lazy.compactMap { $0 }.map {
             ConnectionFacts(index: $0.index, firstSerial: $0.firstSerial, peer: $0.peer, use: $0.use, lastRead: $0.lastRead, load: $0.load)

@@ -1,4 +1,4 @@
-// How much each client asks of a server. A connection only counts what it reads and sends; the rest is done when somebody looks.
+// Per-client load statistics. Connections only keep counters; they are aggregated on demand.
 
 import Primitives
 
@@ -14,14 +14,14 @@ package struct ClientLoad: Sendable, Equatable {
     package init(name: String, host: String) { (self.name, self.host) = (name, host) }
 }
 
-/// What a connection has done so far.
+/// The cumulative counters of one connection.
 struct ConnectionLoad {
     var calls: UInt64 = 0
     var receivedBytes: UInt64 = 0
     var sentBytes: UInt64 = 0
 }
 
-/// What there was at the last look, by the first serial number of each connection.
+/// The counters at the previous sample, keyed by each connection's first serial number.
 struct SeenLoads {
     var at: UInt64 = 0
     var loads: [UInt64: ConnectionLoad] = [:]
@@ -30,8 +30,8 @@ struct SeenLoads {
 extension GRPCServer {
     private static let clientsShown = 50
 
-    /// What clients did since the last look, the busiest first, and how many nanoseconds that was: 0 at the first look, which only
-    /// begins to count. Clients whose connections have ended meanwhile are not in it.
+    /// Returns each client's load since the previous call, busiest first, and the length of that interval. The first call only sets the
+    /// baseline and returns 0. Connections that have closed in the meantime are not included.
     package func clientLoads() -> (nanoseconds: UInt64, clients: [ClientLoad]) {
         let before = seenLoads
         seenLoads = SeenLoads(at: loop.now)

@@ -1,5 +1,5 @@
-// Answers for a connection on a further loop become orders to that loop. Small messages are encoded straight into the letter; large
-// ones keep the array in which they were made.
+// Responses for a connection on an I/O thread become commands to that thread. Small messages are encoded directly into the batch; large
+// ones keep the array in which they were built.
 
 import GRPC
 import Primitives
@@ -133,7 +133,7 @@ extension DistantConnection: CallCarrier {
     func giveWay() { there { $0.giveWay() } }
     func close() { there { $0.close() } }
 
-    /// The number is not given to another connection before the loop has told that this one is closed.
+    /// Runs `body` on the I/O thread. The index is safe to use: it is not reused until that thread has reported the connection closed.
     private func there(_ body: @escaping @Sendable (ServerConnection) -> Void) {
         door.errand { [index] in $0.server.connections[Int(index)].map(body) }
     }
@@ -150,7 +150,7 @@ extension DistantConnection: CallCarrier {
 
     private func answered(_ call: Call) {
         streams[Int(call.slot)].isAnswered = true
-        // Taken out first, because a handler may use the server when it is released.
+        // Move the objects out first, because a handler may call the server from its deinit.
         let objects = streams[Int(call.slot)].objects.take()
         withExtendedLifetime(objects) { door.sendIfLarge() }
     }

@@ -1,5 +1,5 @@
-// The server's end of a connection that lives on a further loop. It gives the calls that arrive to their handlers, a share of the
-// turn at a time, and keeps of each what they may ask: whether it is open, who observes it, and how much waits for its client.
+// The main server's proxy for a connection that lives on an I/O thread. It dispatches incoming calls to their handlers, one time slice at a
+// time, and tracks for each call whether it is open, its observer, and how many bytes are queued for the client.
 
 import HTTP2
 import Linux
@@ -11,7 +11,7 @@ final class DistantConnection {
         var serial: UInt64 = 0
         var isAnswered = false
         var objects: CallObjects?
-        /// Bytes of answers that were ordered, and those that are known to have left. What lies between counts as queued.
+        /// The response bytes submitted to the I/O thread, and those confirmed as sent. The difference counts as queued.
         var ordered = 0
         var sent = 0
         var awaitsRoom = false
@@ -21,17 +21,17 @@ final class DistantConnection {
     let door: LoopDoor
     let index: Int32
     let peer: PeerIdentity
-    /// By slot.
+    /// Indexed by slot.
     var streams: [Stream] = []
-    /// Of the call whose handler is running; empty when it has no metadata.
+    /// The metadata of the call whose handler is running; empty if it has none.
     private(set) var head = FieldList()
     var certificateNumber: Int?
     var transferred: (now: UInt64, before: UInt64) = (0, 0)
 
     private var inbox = Deque<(letter: LoopNews, run: LoopNews.Run)>()
-    /// How many items of the first run are done.
+    /// The number of items of the first run in `inbox` that have been processed.
     private var done = 0
-    /// Bytes of news that were taken, of which the loop does not know yet.
+    /// Bytes of processed events not yet acknowledged to the I/O thread.
     private var taken = 0
     private var share: (turn: UInt64, used: UInt64) = (0, 0)
     private var lastRoute: Int32 = -1
@@ -60,17 +60,17 @@ final class DistantConnection {
         return streams[Int(call.slot)].objects
     }
 
-    // MARK: News
+    // MARK: Events from the I/O thread
 
     func receive(_ letter: LoopNews, _ run: LoopNews.Run) {
         inbox.append((letter, run))
-        // Otherwise it waits for its share already.
+        // If the inbox was not empty, the connection is already waiting for a time slice.
         guard inbox.count == 1 else { return }
         let isLate = Clock.monotonic() &- server.loop.now > TurnShares.turnMax
         if isLate || goOn() { server.shares.add(index) }
     }
 
-    /// Takes one share of what has arrived. True when it wants another.
+    /// Processes events for one time slice. Returns true if it needs another.
     func goOn() -> Bool {
         if share.turn != server.loop.turns { share = (server.loop.turns, 0) }
         let began = Clock.monotonic() - share.used
@@ -142,7 +142,7 @@ final class DistantConnection {
         streams[slot].sent = max(streams[slot].sent, count)
         guard hasRoom else { return }
         streams[slot].awaitsRoom = false
-        // More was ordered after the question.
+        // More data was submitted after the notification was requested.
         if queuedBytes(call) > server.limits.highWater / 2 { return notifyWritable(call) }
         let objects = streams[slot].objects
         objects?.handler?.writable()
@@ -152,14 +152,14 @@ final class DistantConnection {
     private func cancel(_ call: Call) {
         guard isCurrent(call) else { return }
         streams[Int(call.slot)].isAnswered = true
-        // They may still ask whose call it was.
+        // The serial is cleared last, because the handler and observer may still query the call's peer.
         let objects = streams[Int(call.slot)].objects.take()
         objects?.handler?.cancelled()
         objects?.observer?.cancelled(call)
         streams[Int(call.slot)].serial = 0
     }
 
-    /// The connection is gone, or its loop.
+    /// Called when the connection has closed or its I/O thread has stopped.
     func closed() {
         isClosed = true
         for slot in streams.indices { cancel(Call(connection: index, slot: Int32(slot), serial: streams[slot].serial)) }

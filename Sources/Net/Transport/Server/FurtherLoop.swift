@@ -1,8 +1,8 @@
-// A thread with HTTP/2 connections that a server has given away. It has a `GRPCServer` of its own for them, whose handlers pass each
-// call on to the first server, and it carries out what that one answers.
+// An I/O thread that serves HTTP/2 connections moved off the main server's loop. It has its own `GRPCServer`, whose handlers forward each
+// call to the main server, and it sends the main server's responses.
 //
-// Before its thread runs, the first server's thread prepares it. From then on only its own thread uses it; others post to its mailbox.
-// It never waits for the first server, which therefore may wait for it.
+// The main server's thread initializes it. Once its own thread runs, only that thread uses it; others post to its mailbox. It never blocks
+// on the main server, so the main server may block on it without deadlock.
 
 import GRPC
 import HTTP1
@@ -10,12 +10,12 @@ import HTTP2
 import Linux
 import Primitives
 
-/// Answers calls of one unary method on a further loop, where it can.
+/// Serves one unary method directly on an I/O thread, where possible.
 package protocol LoopService: AnyObject {
     var method: String { get }
-    /// False when the call has to go to the first server. Otherwise the service answers it, or forwards it later.
+    /// Returns false if the call must go to the main server. Otherwise the service responds, or forwards the call later.
     func take(_ context: CallContext, _ message: RawSpan) -> Bool
-    /// Called before the answers of a turn leave.
+    /// Called at the end of each loop iteration, before responses are flushed.
     func endTurn()
 }
 
@@ -24,14 +24,14 @@ package final class FurtherLoop: @unchecked Sendable {
     var service: (any LoopService)?
 
     private let post: LoopPost
-    /// Makes the first server look at the post.
+    /// Wakes the main server to read the shared queue.
     private let wake: @Sendable () -> Void
     private var news = LoopNews()
     private var remarks: [LoopPost.Remark] = []
-    /// The memory of the news that the first server has not taken, and the connections that wait because it is too much.
+    /// The bytes of events that the main server has not processed, and the connections paused because there are too many.
     private var ahead = 0
     private var paused: Set<Int32> = []
-    /// Calls for which room was asked, with the bytes that were ordered until then.
+    /// Calls that wait for a writable notification, with the bytes submitted when it was requested.
     private var awaited: [Call: Int] = [:]
 
     init(_ loop: EventLoop, _ limits: GRPCServer.Limits, _ post: LoopPost, wake: @escaping @Sendable () -> Void) {
@@ -41,7 +41,7 @@ package final class FurtherLoop: @unchecked Sendable {
         server.relay = self
     }
 
-    /// Takes the methods of the first server, under the same numbers, and observes what that one observes.
+    /// Registers the main server's methods under the same route numbers, and forwards to the same observers.
     func mirror(_ first: GRPCServer) {
         for (route, (path, handler)) in first.router.handlers.enumerated() {
             if case .stream = handler {
@@ -56,7 +56,7 @@ package final class FurtherLoop: @unchecked Sendable {
                 server.router.unary(path) { [unowned self] in forward($0, $1) }
             }
         }
-        // Calls that began at the first server end here.
+        // Calls that started on the main server may end here, so their counters must exist.
         server.growCounts(0)
         if first.router.http != nil { server.router.http = { [unowned self] request, call, _ in tell(call, request, isWhole: true) } }
         server.router.httpBodies = { [unowned self] request, call, _ in
@@ -76,9 +76,9 @@ package final class FurtherLoop: @unchecked Sendable {
         server.relay = nil
     }
 
-    // MARK: News
+    // MARK: Events to the main server
 
-    /// Passes a unary call on to the first server, unless it is over.
+    /// Forwards a unary call to the main server, unless the call has ended.
     package func forward(_ context: CallContext, _ message: RawSpan) {
         let call = context.call
         guard let route = server.current(call)?.session?.withStream(Int(call.slot), { $0.trailers == nil ? $0.route : nil }) else { return }
@@ -129,7 +129,7 @@ package final class FurtherLoop: @unchecked Sendable {
         if let ordered = awaited.removeValue(forKey: call) { tell(call, .sent(ordered, hasRoom: true)) }
     }
 
-    /// Once a second, so that the first server can tell a slow reader from one that stands still.
+    /// Reports send progress once a second, so that the main server can distinguish a slow reader from a stalled one.
     private func tellProgress() {
         awaited = awaited.filter { server.isOpen($0.key) }
         for (call, ordered) in awaited where server.current(call).map(isTooFarAhead) == false {
@@ -138,7 +138,7 @@ package final class FurtherLoop: @unchecked Sendable {
         server.loop.schedule(after: 1_000_000_000) { [unowned self] in tellProgress() }
     }
 
-    /// Whether the connection must not be read now. It is flushed, and so asks again, when that may have changed.
+    /// Whether reading from the connection must pause for backpressure. `readAgain` triggers a new check when that may have changed.
     func isTooFarAhead(_ connection: ServerConnection) -> Bool {
         if ahead > LoopPost.loopAheadMax { paused.insert(connection.index) }
         return ahead > LoopPost.loopAheadMax || connection.newsAhead > LoopPost.connectionAheadMax
@@ -146,7 +146,7 @@ package final class FurtherLoop: @unchecked Sendable {
 
     func endTurn() {
         service?.endTurn()
-        // Calls do not wait for the sockets, and who has an answer finds it counted.
+        // Send before flushing: calls then do not wait for socket writes, and a client that has a response finds it in the metrics.
         send()
         server.flush()
         if !news.items.isEmpty || !remarks.isEmpty { send() }
@@ -166,7 +166,7 @@ package final class FurtherLoop: @unchecked Sendable {
         if wasEmpty, letter != nil || !remarks.isEmpty { wake() }
     }
 
-    // MARK: Orders
+    // MARK: Commands from the main server
 
     func take(_ orders: LoopOrders) {
         let bytes = orders.bytes
@@ -191,7 +191,7 @@ package final class FurtherLoop: @unchecked Sendable {
         if isAwaited { wake() }
     }
 
-    /// The first server has taken so many bytes of news.
+    /// Called when the main server has processed this many bytes of events.
     func taken(_ bytes: Int) {
         ahead -= bytes
         guard ahead <= LoopPost.loopAheadMax else { return }
@@ -200,7 +200,7 @@ package final class FurtherLoop: @unchecked Sendable {
     }
 }
 
-/// Stands for the handler of a stream, which is at the first server.
+/// Forwards stream events to the real handler on the main server.
 final class RelayedStream: StreamHandler {
     private unowned let loop: FurtherLoop
     private let call: Call
@@ -212,7 +212,7 @@ final class RelayedStream: StreamHandler {
 
     func message(_ message: RawSpan) { loop.tell(call, .message(loop.append(message)), bytes: message.byteCount) }
     func halfClosed() { loop.tell(call, .halfClosed) }
-    // The loop hears of these two for calls of all kinds.
+    // The I/O loop reports these two events itself, for all kinds of calls.
     func cancelled() {}
     func writable() {}
 }

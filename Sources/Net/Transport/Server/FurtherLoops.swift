@@ -1,30 +1,30 @@
-// Decides which connections leave a server's loop, and for which further loop.
+// Decides which connections move from the main server's loop, and to which I/O thread.
 //
-// A call takes the shortest way when its connection is on the server's loop, and most servers have little to do. So that is where a
-// connection stays, unless the operator wants it otherwise. While the server's thread is busy for more than half of the time, it gives
-// away half of the connections that are in use each second. They do not come back.
+// Calls have the lowest latency on the main loop, and most servers are lightly loaded, so connections stay there unless the operator
+// configures otherwise. While the main thread is more than 50 % busy, half of the active connections are moved each second. They never move
+// back.
 
 import Linux
 import Primitives
 
 final class FurtherLoops {
-    /// At a time, so that the turn stays short.
+    /// The maximum number of connections moved at once, to keep the loop iteration short.
     private static let movedMax = 256
 
     private unowned let server: GRPCServer
     let doors: [LoopDoor]
-    /// Every connection leaves as soon as it can.
+    /// Whether every connection is moved as soon as possible.
     let takesAll: Bool
-    /// By the numbers of connections, which they keep.
+    /// Indexed by connection index, which a connection keeps when it moves.
     var connections: [DistantConnection?] = []
-    /// They leave at the end of this turn.
+    /// The connections to move at the end of this loop iteration.
     var leaving: [Int32] = []
     private var seen = (time: UInt64(0), running: UInt64(0))
 
     init(_ count: Int, for server: GRPCServer, takesAll: Bool) throws(SystemError) {
         self.server = server
         self.takesAll = takesAll
-        // They divide one more allowance among them, but each must have room for two connections with the largest messages.
+        // The I/O threads share a second memory budget, but each must fit two connections with messages of the maximum size.
         var limits = server.limits
         limits.unfinishedBytesMax = min(limits.unfinishedBytesMax, max(limits.unfinishedBytesMax / count, 2 * limits.share))
         limits.unsentBytesMax /= min(count, 4)
@@ -35,14 +35,14 @@ final class FurtherLoops {
 
     func send() { for door in doors { door.send() } }
 
-    /// Called after the last flush of a turn.
+    /// Called after the last flush of a loop iteration.
     func endTurn() {
         for index in leaving { _ = move(index) }
         leaving.removeAll(keepingCapacity: true)
         send()
     }
 
-    /// Waits until all orders are carried out, so that the descriptors of closed connections are free.
+    /// Blocks until all commands have been executed, so that the descriptors of closed connections are free.
     func settle() { for door in doors { _ = door.ask { _ in } } }
 
     func stop() {
@@ -57,7 +57,7 @@ final class FurtherLoops {
         if !takesAll, seen.time != 0, 2 * (now.running - seen.running) > now.time - seen.time { _ = relieve() }
     }
 
-    /// Gives the connections with most traffic away. Returns how many.
+    /// Moves the busiest connections to I/O threads. Returns how many were moved.
     func relieve() -> Int {
         server.flush()
         var used: [(index: Int32, bytes: UInt64)] = []
@@ -68,7 +68,7 @@ final class FurtherLoops {
         return used.prefix(min((used.count + 1) / 2, Self.movedMax)).count { move($0.index) }
     }
 
-    /// The order leaves after this has returned, when this thread has no reference to the connection any more.
+    /// The handover command is sent after this returns, when this thread no longer references the connection.
     private func move(_ index: Int32) -> Bool {
         guard !server.isDraining, let connection = server.connections[Int(index)],
             let door = doors.min(by: { $0.connectionCount < $1.connectionCount })

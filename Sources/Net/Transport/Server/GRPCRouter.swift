@@ -1,10 +1,10 @@
 // Finds the handler of a method. The table is filled at start and read-only while serving.
 //
-//     router.unary("/etcdserverpb.KV/Put") { context, message in ... server.reply(context.call) { answer.append(to: &$0) } }
+//     router.unary("/etcdserverpb.KV/Put") { context, message in ... server.reply(context.call) { response.append(to: &$0) } }
 //     router.stream("/etcdserverpb.Watch/Watch") { context in WatchStream(...) }
 //
-// A unary handler gets the whole message, borrowed from the receive buffer, and answers at once or later. Server streaming and
-// bidirectional streaming work alike: a handler object exists for as long as the call.
+// A unary handler gets the whole message, borrowed from the receive buffer, and responds immediately or later. Server-streaming and
+// bidirectional calls both have a handler object that lives as long as the call.
 
 import GRPC
 import HTTP1
@@ -29,8 +29,8 @@ package final class GRPCRouter {
     /// Handles plain HTTP, that is, every request that is not gRPC.
     package var http: HTTP?
 
-    /// Called when the head of an HTTP/1.1 request has arrived, to let the receiver take the body in pieces. Return nil to have the
-    /// request collected for `http`. The call may be answered at once; the body is then not read, and the connection ends.
+    /// Called when the head of an HTTP/1.1 request has arrived. Return a receiver to stream the body, or nil to have the request buffered
+    /// for `http`. If the closure responds immediately, the body is not read and the connection closes.
     package var httpBodies: ((HTTPRequest, Call, PeerIdentity) -> (any HTTPBodyReceiver)?)?
 
     package init() {}

@@ -1,11 +1,12 @@
-// Limits the memory of all connections together, and decides who loses it when it is used up: never a client that has just sent
-// something, always the one that has held the most, or for the longest time, without using it.
+// Limits the resources of all connections together, and chooses what to evict when a limit is reached: never a client that has just sent
+// something, always the one that has held the most, or held it longest, without using it.
 //
-//   descriptors   connections that asked for nothing go first, then those without a call; the silent ones before others. An
-//                 address that has more than half of all pays alone: for its own newcomers, and with its calls for those of others
-//   bytes         of messages and bodies that have not arrived whole: the connection that holds far more than others, or, when
-//                 there is none, those whose messages have been on their way for longest
-//   bytes         of answers that are not read: those with most of them
+// - File descriptors: connections that never made a request are closed first, then those without an open call, least recently active first.
+// If one address has more than half of all connections, only its connections are closed; to admit a different address, even those with open
+// calls.
+// - Incomplete messages and bodies: those of a connection that holds far more than others are dropped or, if there is no such connection,
+// those that have been incomplete longest.
+// - Unread responses: the connections with the most unread bytes are closed.
 
 import GRPC
 import Linux
@@ -14,11 +15,11 @@ import Primitives
 extension GRPCServer {
     // MARK: Connections
 
-    /// Closes connections that nobody would miss. False when every connection has an open call.
+    /// Closes unused or idle connections. Returns false if every connection has an open call.
     package func makeRoom() -> Bool { GRPCServer.makeRoom(in: [self], for: nil) }
 
-    /// The same among servers that share a process and its descriptors, to make room for a new connection. A sixteenth of all
-    /// connections is closed at once, so that searching for them costs little for each.
+    /// Frees descriptors for a new connection, across all servers of a process. A sixteenth of all connections is closed at once, to
+    /// amortize the cost of the search.
     package static func makeRoom(in servers: [GRPCServer], for newcomer: SocketAddress?) -> Bool {
         typealias Placed = (server: GRPCServer, facts: ConnectionFacts)
         let all: [Placed] = servers.flatMap { server in server.facts().map { (server, $0) } }
@@ -39,8 +40,8 @@ extension GRPCServer {
 
     // MARK: Unfinished messages
 
-    /// Reserves memory for unfinished messages. Returns false when the connection gets none: it has used its share, or it holds the
-    /// most while there is no room.
+    /// Reserves memory for incomplete messages. Returns false if the connection has used up its share, or if the budget is exhausted and
+    /// this connection is the largest holder.
     func reserve(_ count: Int, for connection: ServerConnection) -> Bool {
         guard connection.unfinishedBytes + count <= limits.share else { return false }
         if unfinishedBytes + count > limits.unfinishedBytesMax {
@@ -58,8 +59,8 @@ extension GRPCServer {
         invariant(connection.unfinishedBytes >= 0, "unfinished bytes \(connection.unfinishedBytes)")
     }
 
-    /// The same for the receiver of an upgraded connection. `bytes` is the size of its unfinished message, `isNew` says that it is
-    /// a different message than before. Returns false when there is no room.
+    /// Like `reserve`, for the receiver of an upgraded connection. `bytes` is the size of its incomplete message, and `isNew` is true if
+    /// that is a different message than before. Returns false if the budget is exhausted.
     package func hold(_ call: Call, _ bytes: Int, isNew: Bool) -> Bool {
         guard let connection = current(call), case .http1(let exchange) = connection.wire else { return false }
         let more = bytes - connection.unfinishedBytes
@@ -78,8 +79,8 @@ extension GRPCServer {
             if largest !== asker { largest.dropUnfinished() }
             return
         }
-        // When many connections hold a little each, the oldest unfinished messages are dropped first. A message that is really
-        // arriving is younger than those meant to block the server.
+        // If many connections hold a little each, the oldest incomplete messages are dropped first. A legitimate message is younger than
+        // those that an attacker leaves incomplete to block the server.
         holders.sort { $0.unfinishedSince < $1.unfinishedSince }
         for connection in holders where connection !== asker {
             connection.dropUnfinished()
@@ -87,9 +88,9 @@ extension GRPCServer {
         }
     }
 
-    // MARK: Answers that nobody reads
+    // MARK: Unread responses
 
-    /// Counts all bytes that wait for a connection. If all connections together have too many, those with the most are closed.
+    /// Records a connection's unsent bytes. If the total for all connections exceeds the limit, those with the most are closed.
     func countUnsent(_ bytes: Int, for connection: ServerConnection) {
         let isMore = bytes > connection.unsentBytes
         unsentBytes += bytes - connection.unsentBytes
@@ -98,7 +99,7 @@ extension GRPCServer {
         let holders = connections.compactMap { $0 }.sorted { $0.unsentBytes > $1.unsentBytes }
         for one in holders where unsentBytes > limits.unsentBytesMax / 8 * 7 {
             observeRejection?(
-                one.peer.address, "", "the client does not read its answers: \(one.unsentBytes >> 20) MiB wait, and there is no more room")
+                one.peer.address, "", "the client does not read its responses: \(one.unsentBytes >> 20) MiB are unsent, and the send budget is exhausted")
             one.close()
         }
     }

@@ -1,8 +1,9 @@
-// One loop's server: its connections, and the functions with which handlers answer calls. The loop's thread owns it.
+// The HTTP/1.1, HTTP/2 and gRPC server of one event loop: its connections, and the functions with which handlers respond to calls. The
+// loop's thread owns it.
 //
-// A unary call over cleartext allocates nothing once the buffers have grown. The request is borrowed from the loop's receive
-// buffer. The answer is encoded once into the stream's buffer and copied once into the loop's output buffer. All answers of one
-// turn to one connection leave in one write.
+// A unary call over cleartext allocates nothing once the buffers have grown. The request is borrowed from the loop's receive buffer. The
+// response is encoded once into the stream's buffer and copied once into the loop's output buffer. All responses to one connection in one
+// loop iteration are sent in a single write.
 
 import GRPC
 import Glibc
@@ -16,7 +17,7 @@ package final class GRPCServer {
         package var messageBytesMax = 2_097_152
         package var maxConcurrentStreams: UInt32 = .max
         package var connectionsMax = 100_000
-        /// Each connection is looked after once a second, and this many of them in one turn.
+        /// Each connection's timeouts are checked once a second, for at most this many connections per loop iteration.
         package var tickedMax = 500
         /// The shortest time between two pings of a client. More frequent ones end the connection with too_many_pings.
         package var pingIntervalMin: UInt64 = 5_000_000_000
@@ -24,24 +25,24 @@ package final class GRPCServer {
         package var keepaliveTimeout: UInt64 = 20_000_000_000
         /// The time allowed for the first bytes, for a TLS handshake, and for the head of a request.
         package var headTimeout: UInt64 = 30_000_000_000
-        /// If the peer does not read its answers and this many bytes are waiting, the server stops reading its requests.
+        /// If more than this many response bytes are waiting for the peer, the server stops reading its requests.
         package var backlogMax = 1 << 20
         package var bodyBytesMax = 8 << 20
         /// How many bytes of incomplete messages and bodies all connections of the loop may hold together.
         package var unfinishedBytesMax = 256 << 20
         /// The limit for one connection, unless a single message may be longer.
         package var unfinishedShareMax = 48 << 20
-        /// Large messages of one connection arrive one after the other: this many bytes at a time, or a single message.
+        /// The total size of the large messages that one connection may send concurrently. A single message may exceed it.
         package var largeMessagesMax = 24 << 20
-        /// The limit for answers that clients have not taken, over all connections of the loop.
+        /// The limit for response bytes that clients have not read, across all connections of the loop.
         package var unsentBytesMax = 512 << 20
         /// How long a message or body may take to arrive after it has begun, plus a second for each 16 KiB.
         package var arrivalTimeout: UInt64 = 60_000_000_000
         /// The metadata that handlers of gRPC calls read, in lower case; nil for all. Other metadata in a large head is dropped.
         package var metadataRead: [String]?
-        /// When a stream has more than this queued, it is told as soon as the queue is short again (`StreamHandler.writable`).
+        /// A stream that queues more than this is notified when its queue has drained (`StreamHandler.writable`).
         package var highWater = 64 * 1024
-        /// How long after its deadline an answer that is on its way may go on. Clients cancel such calls themselves.
+        /// How long a partially sent response may continue after its deadline. Clients normally cancel such calls themselves.
         package var lateAnswerTimeout: UInt64 = 1_000_000_000
         /// How long an idle HTTP/1.1 connection is kept; zero for ever.
         package var idleTimeout: UInt64 = 0
@@ -74,17 +75,17 @@ package final class GRPCServer {
         package var sentBytes: UInt64 = 0
     }
 
-    /// When each open call began. Only kept while somebody wants to know how long calls take.
+    /// The start time of each open call. Recorded only if `observeDuration` is set.
     var starts: [UInt64: UInt64] = [:]
     /// Called with the method and the nanoseconds of each call when it ends.
     package var observeDuration: ((_ method: Int32, _ nanoseconds: UInt64) -> Void)?
-    /// Called when a TLS handshake fails, with the client's address, the server name it asked for, and the reason.
+    /// Called when a TLS handshake fails, with the client's address, the requested server name, and the reason.
     package var observeRejection: ((_ address: String, _ serverName: String, _ reason: String) -> Void)?
-    /// Called when the requests of one connection have taken more than their share of a turn, with the method of the last one.
+    /// Called when one connection's requests exceed their time slice in a loop iteration, with the method of the last request.
     package var observeShareTaken: ((PeerIdentity, _ method: String, _ nanoseconds: UInt64) -> Void)?
     /// Called with the headers of each request over HTTP/2.
     package var observeHead: ((FieldList) -> Void)?
-    /// Is told when a client with a certificate connects, and when its connection ends.
+    /// Notified when a client with a certificate connects, and when it disconnects.
     package weak var certificateObserver: (any CertificateObserver)?
     /// Called when a call ends with an error, with its method and code.
     package var observeFailure: ((_ method: Int32, _ code: GRPCCode) -> Void)?
@@ -92,7 +93,7 @@ package final class GRPCServer {
     var connections: [ServerConnection?] = []
     private var freeConnections: [Int32] = []
     private var dirty: [ServerConnection] = []
-    /// The last turn that has ended.
+    /// The last loop iteration whose end-of-iteration flush has run.
     private var flushedTurn: UInt64 = .max
     private var earliestDeadline: UInt64 = .max
     private var deadlineTimer: TimerID?
@@ -112,11 +113,11 @@ package final class GRPCServer {
 
     deinit { tether.cut() }
 
-    /// The loops to which this server gives connections.
+    /// The I/O threads to which this server can move connections.
     private(set) var loops: FurtherLoops?
-    /// Called for each of them before its thread begins.
+    /// Called for each I/O loop before its thread starts.
     package var makeLoopService: ((FurtherLoop) -> any LoopService)?
-    /// Set when this is the server of such a loop.
+    /// Set if this server runs on an I/O thread and relays its calls to the main server.
     var relay: FurtherLoop?
     let input = InputBuffer()
     /// Shared by all connections of the loop, because only one of them writes at a time.
@@ -143,7 +144,7 @@ package final class GRPCServer {
         callCounts[Int(method)].started &+= 1
     }
 
-    /// Counts a call that has started.
+    /// Counts a successful call that `countStart` has counted before.
     @inline(__always)
     func countSuccess(_ method: Int32) { callCounts[Int(method)].succeeded &+= 1 }
 
@@ -160,7 +161,7 @@ package final class GRPCServer {
 
     var ownTotals: Totals { Totals(calls: callCounts, receivedBytes: receivedBytes, sentBytes: sentBytes) }
 
-    /// What was counted on all loops.
+    /// The sum of the counters of all loops.
     package func totals() -> Totals {
         growCounts(0)
         var sum = ownTotals
@@ -177,7 +178,7 @@ package final class GRPCServer {
         return sum
     }
 
-    // MARK: Calls that come another way
+    // MARK: Metrics for calls that do not arrive over gRPC
 
     /// Counts a call that did not arrive over gRPC but is served like one. Nil when there is no such method.
     package func countLocalStart(_ method: String, serial: UInt64) -> Int32? {
@@ -208,17 +209,17 @@ package final class GRPCServer {
 
     // MARK: Connections
 
-    /// Adds loops for HTTP/2 connections. Must be called before the first one. `takeNew`: they get every new connection, and
-    /// not only the busiest ones when this loop has too much to do.
+    /// Adds I/O threads for HTTP/2 connections. Must be called before the first connection. With `takeNew`, every new connection moves to
+    /// them; otherwise only the busiest ones do, when this loop is overloaded.
     package func addLoops(_ count: Int, takeNew: Bool) throws(SystemError) {
         invariant(loops == nil && connectionsSeen == 0, "loops are added before the first connection")
         if count > 0 { loops = try FurtherLoops(count, for: self, takesAll: takeNew) }
     }
 
-    /// Gives the connections with most traffic to further loops, as a busy server does. Returns how many.
+    /// Moves the busiest connections to I/O threads, as an overloaded server does. Returns how many were moved.
     package func relieve() -> Int { loops?.relieve() ?? 0 }
 
-    /// How many connections are on further loops.
+    /// The number of connections on I/O threads.
     package var furtherConnections: Int { loops?.doors.reduce(0) { $0 + $1.connectionCount } ?? 0 }
 
     /// Decides after the TLS handshake whether a peer is admitted, immediately or later. Until then its requests are not read.
@@ -265,7 +266,7 @@ package final class GRPCServer {
     func removed(_ index: Int32) {
         connections[Int(index)] = nil
         if distant(index) != nil { loops?.connections[Int(index)] = nil }
-        // The first server gives the numbers.
+        // Only the main server allocates connection indices.
         if let relay { relay.closed(index) } else { freeConnections.append(index) }
         connectionCount -= 1
         if isDraining && connectionCount == 0 { finishDrain() }
@@ -284,7 +285,7 @@ package final class GRPCServer {
         if dirty.count == 1 { needsEndOfTurn() }
     }
 
-    /// Another hook may have run after ours at the end of the turn. Its output must not wait for the next event.
+    /// Requests another loop iteration if this one's flush has already run, so that output from a later hook does not wait for an event.
     func needsEndOfTurn() { if flushedTurn == loop.turns { loop.turnAgain() } }
 
     private func endTurn() {
@@ -293,7 +294,7 @@ package final class GRPCServer {
         flushedTurn = loop.turns
     }
 
-    /// Writes queued data. This also happens at the end of each turn.
+    /// Writes queued data. This also happens at the end of each loop iteration.
     package func flush() {
         // While this runs, more may become pending, because handlers may write again.
         while !dirty.isEmpty {
@@ -314,7 +315,7 @@ package final class GRPCServer {
         loops?.send()
     }
 
-    // MARK: Answering
+    // MARK: Responding
 
     @inline(__always)
     func current(_ call: Call) -> ServerConnection? {
@@ -324,23 +325,23 @@ package final class GRPCServer {
 
     package func isOpen(_ call: Call) -> Bool { carrier(call) != nil }
 
-    /// Where the call comes from; nil when it is over.
+    /// The client's address; nil if the call has ended.
     package func address(of call: Call) -> String? { peer(of: call)?.address }
     package func peer(of call: Call) -> PeerIdentity? { carrier(call)?.peer }
-    /// How many bytes went over the call's connection since this was last asked.
+    /// The bytes transferred on the call's connection since the previous call of this function.
     package func takeTransferred(of call: Call) -> UInt64 { carrier(call)?.takeTransferred() ?? 0 }
     package func peer(ofConnection number: Int32) -> PeerIdentity? {
         connections.indices.contains(Int(number)) ? carrier(number)?.peer : nil
     }
 
-    /// Answers a unary call: `encode` appends the message.
+    /// Responds to a unary call: `encode` appends the message.
     package func reply(_ call: Call, _ encode: (inout [UInt8]) -> Void) {
         if let connection = current(call) { connection.reply(call, encode) } else { distant(call)?.reply(call, encode) }
     }
 
-    /// The same for answers that may fail halfway: nothing of them is sent then, and the call ends with the error. `isLarge`: the
-    /// message is likely to be many kilobytes. `encode` returns false when it wrote only the beginning of the message, which then
-    /// waits until `announceRest` gives the length.
+    /// Like `reply`, but `encode` may throw: nothing is sent then, and the call ends with the error. `isLarge`: the message is likely to be
+    /// many kilobytes. `encode` returns false if it wrote only the start of the message, which is then held until `announceRest` supplies
+    /// the length.
     package func replyOrFail(
         _ call: Call, isLarge: Bool = false, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool
     ) {
@@ -369,15 +370,15 @@ package final class GRPCServer {
 
     package func queuedBytes(_ call: Call) -> Int { carrier(call)?.queuedBytes(call) ?? 0 }
 
-    /// Asks for `StreamHandler.writable` when little is queued for the call: at the end of this turn if that is already so.
+    /// Requests `StreamHandler.writable` when the call's queue is short; at the end of this loop iteration if it already is.
     package func notifyWritable(_ call: Call) { carrier(call)?.notifyWritable(call) }
 
-    /// The observer is told if the call ends without an answer.
+    /// Notifies the observer if the call ends without a response.
     package func observe(_ call: Call, _ observer: any CallObserver) {
         carrier(call)?.observe(call, observer)
     }
 
-    /// Closes all connections of the server at once, and ends its timers and further loops.
+    /// Closes all connections immediately, cancels the timers and stops the I/O threads.
     package func closeAll() {
         for connection in connections { connection?.close() }
         loops?.stop()
@@ -387,9 +388,9 @@ package final class GRPCServer {
         deadlineTimer = nil
     }
 
-    /// Accepts no new calls, lets unary ones finish, ends streams with `status`, and calls `done` when the last connection is
-    /// closed. Clients are warned first, and calls that they send until then are still served. What is left after `timeout` is cut
-    /// off.
+    /// Shuts down gracefully: accepts no new calls, lets unary calls finish, ends streams with `status`, and calls `done` when the last
+    /// connection has closed. Clients get a GOAWAY first, and calls already in flight are still served. Connections that remain after
+    /// `timeout` are closed.
     package func drain(
         status: GRPCStatus = EtcdError.stopped, timeout: UInt64 = 10_000_000_000, _ done: @escaping () -> Void
     ) {
@@ -397,7 +398,7 @@ package final class GRPCServer {
         isDraining = true
         drained = done
         for connection in carriers { connection.announceDrain(status) }
-        // Time for requests under way to arrive. A client that has seen the notice sends nothing new on this connection.
+        // Allow time for requests in flight to arrive. A client that has seen the GOAWAY starts no new calls on this connection.
         drainTimers = [
             loop.schedule(after: min(200_000_000, timeout / 2)) { for connection in self.carriers { connection.drain(status) } },
             loop.schedule(after: timeout) { for connection in self.carriers { connection.close() } },
@@ -429,7 +430,7 @@ package final class GRPCServer {
         carrier(call)?.respond(call, status: status, headers: headers, body: body)
     }
 
-    /// Starts an answer of unknown length; `sendPiece` follows, then `endPieces`.
+    /// Starts a response of unknown length. Continue with `sendPiece` and finish with `endPieces`.
     package func startPieces(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
         carrier(call)?.startPieces(call, status: status, headers: headers)
     }
@@ -439,19 +440,19 @@ package final class GRPCServer {
         carrier(call)?.sendPiece(call, bytes)
     }
 
-    /// Sends a piece of an HTTP/1.1 answer, built in place. Returns the number of queued bytes; nil when the call is gone.
+    /// Sends a chunk of an HTTP/1.1 response, built in place. Returns the number of queued bytes; nil if the call has ended.
     @discardableResult
     package func sendPiece(_ call: Call, _ make: (inout [UInt8]) -> Void) -> Int? {
         connections[Int(call.connection)]?.sendPiece(call, make)
     }
 
-    /// Starts an endless answer over HTTP/1.1. The call ends when the client goes, see `observe`.
+    /// Starts an HTTP/1.1 response that lasts until the client disconnects; see `observe`.
     package func startEndless(_ call: Call, status: Int, headers: [(name: String, value: String)]) {
         connections[Int(call.connection)]?.startEndless(call, status: status, headers: headers)
     }
 
-    /// Ends HTTP on the connection of an HTTP/1.1 call. Everything that arrives from then on goes to `receiver`, which answers with
-    /// `sendUpgraded`. It is told when the server stops (`ended`) or the connection is gone (`failed`).
+    /// Switches an HTTP/1.1 connection to another protocol. All further input goes to `receiver`, which responds with `sendUpgraded`. The
+    /// receiver is notified when the server stops (`ended`) or the connection is lost (`failed`).
     package func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
         current(call)?.upgrade(call, headers: headers, receiver)
     }
@@ -500,7 +501,7 @@ package final class GRPCServer {
         }
     }
 
-    /// There may be tens of thousands of connections, so the others wait for the next turn.
+    /// Checks connections in batches, one batch per loop iteration, because there may be tens of thousands.
     private func tick(from first: Int) {
         let end = min(first + limits.tickedMax, connections.count)
         for i in first..<end { connections[i]?.tick(loop.now) }
@@ -526,11 +527,11 @@ package protocol TransportSecurity: AnyObject {
     var peerIsHost: Bool { get }
     /// The certificate was revoked after the connection began.
     var isRevoked: Bool { get }
-    /// The authority was trusted when the connection began, but no longer is.
+    /// The peer's CA was trusted at the handshake, but no longer is.
     var isDistrusted: Bool { get }
     /// The verified certificate. It is read once, when the connection begins.
     var shownCertificate: ShownCertificate? { get }
-    /// The server name that the client asked for (SNI).
+    /// The server name that the client requested (SNI).
     var requestedServerName: String? { get }
     func shutdown(cipher: inout [UInt8])
 }

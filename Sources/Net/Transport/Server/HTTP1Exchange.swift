@@ -1,8 +1,8 @@
-// HTTP/1.1 on one server connection. Requests are answered one after the other, and pipelined ones wait unread. Answers are sent
-// whole or in chunks.
+// HTTP/1.1 on one server connection. Requests are served one at a time, and pipelined ones wait unparsed. Responses are sent whole or
+// chunked.
 //
-//     idle -> head -> gathering -> handler -> answering -> idle
-//                  \-> receiving (pieces to a receiver) -> answering
+//     idle -> head -> buffering -> handler -> responding -> idle
+//                  \-> receiving (chunks to a receiver) -> responding
 
 import HTTP1
 import Primitives
@@ -27,7 +27,7 @@ final class HTTP1Exchange {
     private var draining = false
     private var isWorking = false
     private var isPaused = false
-    /// If the answer is sent now, the rest of the request's body is not read, and the connection has to close.
+    /// If the response is sent now, the remaining request body is not read, and the connection must close.
     private var answerEnds = false
     private var inputEnded = false
     /// The client waits for a "100 Continue" before it sends the body.
@@ -35,7 +35,7 @@ final class HTTP1Exchange {
     var output: [UInt8] = []
     private(set) var isOver = false
     var observer: (any CallObserver)?
-    /// The current answer has no end of its own, and lasts as long as the client's input.
+    /// The current response is unbounded, and ends when the client closes its side.
     var endsWithInput = false
 
     init(connection: ServerConnection) {
@@ -58,8 +58,8 @@ final class HTTP1Exchange {
         gathered != nil || upgraded != nil && connection.unfinishedBytes > 0 ? bodyStartedAt : nil
     }
 
-    /// Whether part of a request has been waiting for the rest for too long. A head has a limit in total, however slowly it
-    /// arrives. A body must make progress, and one that is stored until it is complete has a limit, too.
+    /// Whether an incomplete request has timed out. A head has a total time limit, however slowly it arrives. A body must make progress,
+    /// and a buffered body also has a total time limit.
     func isLate(_ now: UInt64, lastRead: UInt64) -> Bool {
         let limits = connection.server.limits
         if let since = bodySince, now > since + limits.arrivalTime(connection.unfinishedBytes) { return true }
@@ -69,7 +69,7 @@ final class HTTP1Exchange {
 
     func beginsHolding() { bodyStartedAt = connection.lastRead }
 
-    /// Drops an unfinished body, because others need its memory.
+    /// Drops an incomplete body to free its memory for other connections.
     func dropBody() {
         if upgraded != nil { return connection.close() }
         guard gathered != nil else { return }
@@ -78,7 +78,7 @@ final class HTTP1Exchange {
         connection.endAfterFlush()
     }
 
-    /// Returns the request when its body is complete or never will be. Only stored bytes count as held.
+    /// Removes and returns the buffered request, complete or not, and releases its memory reservation.
     @discardableResult
     private func takeGathered() -> HTTPRequest? {
         defer { gathered = nil }
@@ -86,7 +86,7 @@ final class HTTP1Exchange {
         return gathered
     }
 
-    /// Called when the peer sends no more. The connection closes after all its requests are answered.
+    /// Called when the peer has closed its side. The connection closes after all its responses are sent.
     func endOfInput() {
         inputEnded = true
         if endsWithInput { return connection.close() }
@@ -99,7 +99,7 @@ final class HTTP1Exchange {
         if current == 0 && (waiting.isEmpty || output.count < HTTP1Exchange.outputMax) { isOver = true }
     }
 
-    /// Tells the receiver that its body will not be completed.
+    /// Notifies the receiver that the body will not be completed.
     private func dropReceiver() {
         guard let receiver else { return }
         self.receiver = nil
@@ -123,7 +123,7 @@ final class HTTP1Exchange {
     var isFull: Bool { isPaused || waiting.count > HTTP1Exchange.waitingMax }
     private static let waitingMax = 16 * 1024
 
-    /// When more bytes of answers than this are waiting, the next requests have to wait as well.
+    /// While more than this many response bytes are unsent, no further requests are parsed.
     private static let outputMax = 1 << 20
 
     func pause(_ paused: Bool) {
@@ -133,19 +133,19 @@ final class HTTP1Exchange {
         goOn()
     }
 
-    /// Called when there is room for more answers or a request was answered. Continues with the waiting requests.
+    /// Resumes parsing pipelined requests, after output has drained or a response has been completed.
     func goOn() {
         guard !waiting.isEmpty, !isWorking, !isOver else { return }
         let bytes = waiting
         waiting = []
         let taken = work(bytes.rawSpan)
-        // Data that the handlers' answers let in meanwhile comes after what is left here.
+        // Data that was appended re-entrantly while handlers ran comes after the unparsed bytes.
         if taken < bytes.count && !isOver { waiting = bytes[taken...] + waiting }
         noteEnd()
     }
 
-    /// Reads requests until one is not answered at once, nothing is left, or too many answers are waiting. Returns how many bytes
-    /// were used.
+    /// Parses requests until one gets no immediate response, the input is used up, or too much output is waiting. Returns the number of
+    /// bytes consumed.
     private func work(_ bytes: RawSpan) -> Int {
         guard !isWorking else { return 0 }
         isWorking = true
@@ -206,7 +206,7 @@ final class HTTP1Exchange {
         receiver = choose(request, call, connection.peer)
         answerEnds = false
         if current == 0 {
-            // The request was answered at once, or its answer has begun. The rest of its body is skipped.
+            // The response is complete or has started, so the remaining request body is skipped.
             receiver = nil
         } else if receiver != nil {
             parser.limits.bodyBytesMax = .max
@@ -289,7 +289,7 @@ final class HTTP1Exchange {
         return output.count
     }
 
-    /// Answers with status 101 and `headers`, and hands the connection over.
+    /// Responds with status 101 and `headers`, and hands the connection to `receiver`.
     func upgrade(_ call: Call, headers: [(name: String, value: String)], _ receiver: any HTTPBodyReceiver) {
         guard isCurrent(call), !isInMessage else { return }
         var fields = HTTPFields()

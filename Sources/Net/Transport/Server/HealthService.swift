@@ -1,5 +1,5 @@
-// grpc.health.v1 says whether the server, or one of its services, can be used. Watch reports changes as they happen. The two
-// messages have one field each, so they are read and written here without the generated code.
+// grpc.health.v1: reports whether the server, or one of its services, is serving. Watch streams changes as they happen. The two messages
+// have one field each, so they are encoded and decoded here without the generated code.
 
 import GRPC
 import Primitives

@@ -1,9 +1,8 @@
-// Lets a connection that sends many large messages send only a few of them at a time.
+// Limits how many large messages one connection sends concurrently.
 //
-// A client may begin as many calls as it likes, and every message is kept in memory until it is complete. A message that fits its
-// stream's window (256 KiB) needs no permission. Of a longer message that much arrives; the rest is requested when the messages
-// already under way leave room. A client's hundred puts of a megabyte are thus all accepted, and a client that never finishes them
-// occupies little memory.
+// A client may start any number of calls, and every message is buffered until it is complete. A message that fits its stream's window (256
+// KiB) is always admitted. A longer message stalls after one window, until the messages in flight leave enough budget. So a hundred
+// concurrent puts of a megabyte all succeed, and a client that never finishes them uses little memory.
 
 import GRPC
 import HTTP2
@@ -19,10 +18,10 @@ struct LargeMessages {
     /// The bytes of permitted messages that have not arrived yet.
     private var bytes = 0
     private var waiting = Deque<Message>()
-    /// At most how many of the waiting streams have ended. They are removed when it is their turn, or when there are many.
+    /// An upper bound on the waiting streams that have closed. They are removed when they reach the front, or when there are many.
     private var gone = 0
 
-    /// False when the message has to wait.
+    /// Admits a message, or queues it and returns false.
     mutating func take(_ message: Message, max: Int) -> Bool {
         guard waiting.isEmpty, fits(message.length, max) else {
             waiting.append(message)
@@ -32,7 +31,7 @@ struct LargeMessages {
         return true
     }
 
-    /// A permitted message has arrived, or never will.
+    /// Releases the budget of an admitted message that has arrived or was abandoned.
     mutating func leave(_ length: Int) {
         bytes -= length
         invariant(bytes >= 0, "\(bytes) bytes of large messages")
@@ -60,7 +59,7 @@ struct LargeMessages {
 }
 
 extension ServerConnection {
-    /// The head of a message has arrived that is longer than its stream's window. `here`: the bytes received so far.
+    /// Called with the header of a message that is longer than its stream's window. `here`: the bytes received so far.
     func beginLarge(_ slot: Int, _ session: ServerSession, _ length: Int, here: Int) {
         session.hold(slot)
         let message = LargeMessages.Message(slot: slot, serial: session.withStream(slot) { $0.serial }, length: length)

@@ -1,10 +1,10 @@
-// A server's way to one further loop. It belongs to the server's thread. The loop's thread begins with the first connection.
+// The main server's handle for one I/O thread. The main thread owns it. The I/O thread starts with its first connection.
 
 import Linux
 import Primitives
 
 final class LoopDoor {
-    /// With so much, orders leave before the end of the turn.
+    /// A batch larger than this is sent before the end of the loop iteration.
     private static let letterBytes = 256 << 10
 
     private unowned let server: GRPCServer
@@ -14,10 +14,10 @@ final class LoopDoor {
     private var thread: BackgroundThread?
     var orders = LoopOrders()
     var connectionCount = 0
-    /// The loop is behind with its orders, and these connections have calls that wait for that.
+    /// Whether the I/O thread has too many unexecuted commands. `stalled` lists the connections whose calls wait for it to catch up.
     private(set) var isBehind = false
     var stalled: [Int32] = []
-    /// Bytes of news that were taken, of which the loop does not know yet.
+    /// Bytes of processed events not yet acknowledged to the I/O thread.
     private var taken = 0
 
     init(_ server: GRPCServer, _ limits: GRPCServer.Limits) throws(SystemError) {
@@ -28,7 +28,7 @@ final class LoopDoor {
         bell.door = self
     }
 
-    /// Other threads only carry it to the server's loop.
+    /// A weak reference that other threads only pass along; it is dereferenced on the main loop alone.
     private final class Bell: @unchecked Sendable { weak var door: LoopDoor? }
 
     func start() {
@@ -38,7 +38,7 @@ final class LoopDoor {
         thread = BackgroundThread(name: "clients") { [loop] in loop.run() }
     }
 
-    /// Carries out the last orders, closes all connections and ends the thread.
+    /// Executes the remaining commands, closes all connections and joins the thread.
     func stop() {
         guard let thread else {
             loop.server.closeAll()
@@ -51,14 +51,14 @@ final class LoopDoor {
         self.thread = nil
     }
 
-    // MARK: Orders
+    // MARK: Commands
 
     func order(_ call: Call, _ what: LoopOrders.What) {
         if orders.items.isEmpty { server.needsEndOfTurn() }
         orders.items.append((call, what))
     }
 
-    /// `bytes`: the memory that it carries.
+    /// Queues a closure to run on the I/O thread. `bytes`: the memory that it captures.
     func errand(bytes: Int = 0, _ body: @escaping @Sendable (FurtherLoop) -> Void) {
         orders.errands.append(body)
         orders.errandBytes += bytes
@@ -80,7 +80,8 @@ final class LoopDoor {
         mailbox.post { [loop] in loop.take(letter) }
     }
 
-    /// Waits for the loop, after all orders so far. That may take one of its turns, so it is for what is rare. Nil when it does not run.
+    /// Runs a query on the I/O thread after all queued commands, and blocks for the result. This may take a loop iteration, so use it
+    /// rarely. Returns nil if the thread is not running.
     func ask<Answer: Sendable>(_ question: @escaping @Sendable (GRPCServer) -> Answer) -> Answer? {
         guard thread != nil else { return nil }
         let answers = BlockingQueue<Answer>()
@@ -89,10 +90,10 @@ final class LoopDoor {
         return answers.takeAll()?.first
     }
 
-    // MARK: News
+    // MARK: Events
 
     private func takeNews() {
-        // Both at once, because the loop wakes this one only for a post that was empty.
+        // Take events and observations together, because the I/O thread wakes this one only if both were empty.
         let (letters, remarks, ordersAhead) = post.content.withLock { content in
             defer { (content.news, content.remarks) = ([], []) }
             return (content.news, content.remarks, content.ordersAhead)
@@ -115,7 +116,7 @@ final class LoopDoor {
         taken = 0
     }
 
-    /// What the loop has counted. Observers are told of all that it contains.
+    /// Returns the I/O thread's counters, after notifying the observers of everything that they include.
     func totals() -> GRPCServer.Totals {
         let (totals, remarks) = post.content.withLock { content in
             defer { content.remarks = [] }

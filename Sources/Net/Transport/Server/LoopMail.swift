@@ -1,36 +1,36 @@
-// What a server's loop and a further loop tell each other. Everything of a turn goes in one letter, with all bytes in one array, and
-// wakes the other thread once. A small call costs one copy of its message each way, and no allocation.
+// The messages between the main server and an I/O thread. All messages of one loop iteration form one batch, with all bytes in one array,
+// and wake the other thread once. A small call costs one copy of its message each way, and no allocation.
 
 import GRPC
 import HTTP1
 import HTTP2
 import Linux
 
-/// From a further loop to the server, in the order in which it happened. It does not change once it is posted.
+/// A batch of events from an I/O thread to the main server, in order. Immutable once posted.
 final class LoopNews: @unchecked Sendable {
-    /// Ranges are of `bytes`. A head is empty when the call has no metadata.
+    /// Ranges index into `bytes`. A head is empty if the call has no metadata.
     enum What {
         case unary(route: Int32, deadline: UInt64, head: Range<Int>, message: Range<Int>)
         case stream(route: Int32, deadline: UInt64, head: Range<Int>)
         case message(Range<Int>)
         case halfClosed
-        /// One of `requests`, with its head alone or whole.
+        /// An index into `requests`: either the head alone or the whole request.
         case http(Int, isWhole: Bool)
-        /// So many bytes of the call's answers have left, in all. `hasRoom` answers `LoopOrders.What.askForRoom`.
+        /// The total response bytes sent for the call. `hasRoom` is true in the reply to `LoopOrders.What.askForRoom`.
         case sent(Int, hasRoom: Bool)
-        /// The call is over, and not by an answer.
+        /// The call ended without a response from the main server.
         case ended
-        /// The last thing that is told of a connection.
+        /// The connection has closed. This is its last event.
         case closed
     }
 
-    /// Items of one connection that follow each other.
+    /// Consecutive items of one connection.
     struct Run {
         let connection: Int32
         var items: Range<Int>
-        /// Their memory.
+        /// The memory used by these items.
         var bytes = 0
-        /// What has gone over the connection's socket so far.
+        /// The total bytes transferred on the connection's socket so far.
         var transferred: UInt64 = 0
     }
 
@@ -40,17 +40,17 @@ final class LoopNews: @unchecked Sendable {
     var requests: [HTTPRequest] = []
 }
 
-/// From the server to a further loop, to be carried out in this order.
+/// A batch of commands from the main server to an I/O thread, to be executed in order.
 struct LoopOrders: Sendable {
-    /// Ranges are of `bytes`.
+    /// Ranges index into `bytes`.
     enum What {
         case reply(Range<Int>)
         case send(Range<Int>)
-        /// Tell when the call's queue is short. So many bytes were ordered for it until now.
+        /// Requests a notification when the call's queue is short. The value is the total bytes submitted for the call so far.
         case askForRoom(Int)
-        /// The server has taken so many bytes of the connection's news.
+        /// Acknowledges that the main server has processed this many bytes of the connection's events.
         case taken(Int)
-        /// One of `errands`: whatever is rare, or large enough for an allocation not to matter.
+        /// An index into `errands`: closures for commands that are rare, or so large that an allocation does not matter.
         case errand(Int)
     }
 
@@ -62,16 +62,16 @@ struct LoopOrders: Sendable {
     var weight: Int { bytes.count + errandBytes + items.count * LoopPost.itemBytes }
 }
 
-/// Where letters wait, and what bounds them.
+/// The queue shared by the main server and one I/O thread, and its backpressure limits.
 final class LoopPost: Sendable {
     static let itemBytes = 64
-    /// When so much news of a connection is not taken, or of a whole loop, sockets are not read.
+    /// Sockets are not read while the unprocessed events of a connection, or of a whole I/O thread, exceed these sizes.
     static let connectionAheadMax = 256 << 10
     static let loopAheadMax = 8 << 20
-    /// When so many bytes of orders are not carried out, the server takes no calls of that loop.
+    /// The main server dispatches no calls from an I/O thread while its unexecuted commands exceed this size.
     static let ordersAheadMax = 8 << 20
 
-    /// For the observers of the server.
+    /// An event for the main server's observers.
     enum Remark {
         case failure(Int32, GRPCCode)
         case duration(Int32, UInt64)
@@ -82,7 +82,7 @@ final class LoopPost: Sendable {
     struct Content {
         var news: [LoopNews] = []
         var remarks: [Remark] = []
-        /// Everything that the loop has counted, as of before its answers left.
+        /// The I/O thread's counters, published before the corresponding responses are flushed.
         var totals = GRPCServer.Totals()
         var ordersAhead = 0
     }
@@ -90,7 +90,7 @@ final class LoopPost: Sendable {
     let content = Mutex(Content())
 }
 
-/// Gives an object to another thread. The giver keeps no reference, and neither does this once it is taken.
+/// Transfers an object to another thread. The sender must keep no reference, and `take` clears the one held here.
 final class Handover<Value>: @unchecked Sendable {
     private var value: Value?
 

@@ -1,16 +1,16 @@
-// An HTTP/2 connection on its way to a further loop, between two turns. It takes along its socket, TLS, streams, and all that is half
-// read or half sent. Handlers and observers of its calls stay, in the `DistantConnection` that takes its place.
+// An HTTP/2 connection being moved to an I/O thread, between two loop iterations. Its socket, TLS session, streams and partially read or
+// sent data move with it. The handlers and observers of its calls stay in the `DistantConnection` that replaces it.
 
 import HTTP2
 
 struct MovingConnection {
     private let connection: ServerConnection
     private let socket: AcceptedSocket
-    /// The calls that have a handler, and when calls began, by their serial numbers.
+    /// The calls that have a stream handler, and the start times of calls by serial number.
     private var streaming: [Call] = []
     private var starts: [UInt64: UInt64] = [:]
 
-    /// Nil when this is not the moment.
+    /// Nil if the connection cannot be moved right now.
     init?(_ connection: ServerConnection, leaving distant: DistantConnection) {
         let server = connection.server
         guard let session = connection.session, let socket = connection.leave(distant) else { return nil }
@@ -28,7 +28,7 @@ struct MovingConnection {
             distant.streams[slot].ordered = queued
             if objects?.handler != nil { streaming.append(call) }
             starts[call.serial] = server.starts.removeValue(forKey: call.serial)
-            // The beginning of an answer that is still being measured does not leave, and its source asks by itself.
+            // A response whose length is still being computed is not sending yet, and its source requests the notification itself.
             let isSending = queued > server.limits.highWater && session.withStream(slot) { $0.headSent }
             if session.awaitsRoom(slot) || isSending { awaitingRoom.append(call) }
         }
@@ -37,10 +37,10 @@ struct MovingConnection {
         session.leaveLoop()
     }
 
-    /// For these the server must ask again, once the connection is there.
+    /// The calls whose writable notification must be requested again after the move.
     private(set) var awaitingRoom: [Call] = []
 
-    /// Called on the further loop.
+    /// Called on the I/O thread.
     func arrive(at loop: FurtherLoop) {
         let server = loop.server
         guard let session = connection.session else { return }

@@ -1,4 +1,4 @@
-// gRPC on an HTTP/2 connection: finds the handler for a head, passes on the bytes of bodies, and sends answers as frames.
+// gRPC on an HTTP/2 connection: routes requests to handlers, splits bodies into messages, and frames responses.
 
 import GRPC
 import HTTP1
@@ -71,7 +71,7 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    /// False when the header cannot be read. The call has been answered then.
+    /// Parses grpc-timeout. Returns false, after failing the call, if the header is malformed.
     private func takeTimeout(_ slot: Int, _ session: ServerSession) -> Bool {
         guard let timeout = session.withStream(slot, { GRPCTimeout.parse($0.timeout) }) else {
             let text = session.withStream(slot) { String(decoding: $0.timeout, as: UTF8.self) }
@@ -118,8 +118,8 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    /// Adds as many bytes as the current message still needs, first for its head of five bytes and then for its body, and delivers
-    /// it when it is complete. Nil when the call was answered with an error.
+    /// Buffers the bytes that the current message still needs, first its five-byte header and then its body, and delivers it when it is
+    /// complete. Returns the number of bytes consumed; nil if the call was failed.
     private func gather(_ slot: Int, _ session: ServerSession, _ bytes: RawSpan, from at: Int) -> Int? {
         let (have, need) = session.withStream(slot) { stream in
             let have = stream.inbound.count
@@ -128,7 +128,7 @@ extension ServerConnection: ServerSessionOwner {
         }
         let count = min(need - have, bytes.byteCount - at)
         guard server.reserve(count, for: self) else {
-            refuse(slot, session, GRPCStatus(.resourceExhausted, "this connection has too many unfinished messages on their way"))
+            refuse(slot, session, GRPCStatus(.resourceExhausted, "this connection has too many incomplete messages in flight"))
             return nil
         }
         session.withStream(slot) { $0.inbound.append(bytes.extracting(at..<at + count)) }
@@ -286,7 +286,7 @@ extension ServerConnection: ServerSessionOwner {
         }
     }
 
-    // MARK: Answers
+    // MARK: Responses
 
     func observe(_ call: Call, _ observer: any CallObserver) {
         if case .http1(let exchange) = wire { exchange.observer = observer }
@@ -362,7 +362,7 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    /// Like `reply`, for answers whose creation may fail halfway.
+    /// Like `reply`, for responses whose encoding may fail partway.
     @inline(__always)
     func replyOrFail(_ call: Call, _ encode: (inout [UInt8]) throws(GRPCStatus) -> Bool) {
         guard let session else { return }
@@ -422,7 +422,7 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    /// Ends every streaming call. Unary calls still get their answers.
+    /// Ends every streaming call. Unary calls still get their responses.
     func finishStreams(_ session: ServerSession, _ status: GRPCStatus) {
         for slot in 0..<session.slotCount {
             let handler = session.withStream(slot) { $0.isOpen && $0.trailers == nil ? $0.objects?.handler : nil }
@@ -445,7 +445,7 @@ extension ServerConnection: ServerSessionOwner {
                 next = min(next, deadline)
                 continue
             }
-            // A part of a message has been sent. After it, a status would look like a damaged answer to the client.
+            // Part of the message has been sent. A status now would make the response appear truncated to the client.
             if isUnderWay && objects?.handler == nil {
                 let end = deadline + server.limits.lateAnswerTimeout
                 if end > now {
@@ -475,7 +475,7 @@ extension ServerConnection: ServerSessionOwner {
             return server.markDirty(self)
         }
         session.withStream(slot) { $0.route = routeHTTP }
-        // The call may be answered after its head alone. Bodies in pieces are only for HTTP/1.1.
+        // The handler may respond to the head alone. Streamed request bodies are supported only for HTTP/1.1.
         if let choose = server.router.httpBodies { _ = choose(request(slot, session), call(slot, session), peer) }
     }
 

@@ -1,5 +1,5 @@
-// Sends an answer that is too large to be built at once. Its beginning waits in the stream's queue until the length of the whole is
-// known. Then it leaves, and whenever the queue runs short the source is asked for the next piece:
+// Streams a response that is too large to build at once. Its first part waits in the stream's queue until the total length is known. It is
+// then sent, and the source supplies the next chunk whenever the queue runs short:
 //
 //     replyOrFail -> false    announceRest(bytes)    appendRest, appendRest, ... appendRest(isLast)
 //
@@ -11,7 +11,7 @@ import GRPC
 import HTTP2
 import Primitives
 
-/// Builds the rest of an answer. `cancelled` is called when the call ends before the answer is complete.
+/// Produces the remainder of a large response. `cancelled` is called if the call ends before the response is complete.
 package protocol AnswerSource: CallObserver {
     /// Called when the queue is short, so that `appendRest` may be called now or later.
     func roomAvailable()
@@ -97,18 +97,18 @@ extension ServerConnection {
 }
 
 extension GRPCServer {
-    /// Names the source for the rest of an answer that `replyOrFail` has begun.
+    /// Sets the source for the remainder of a response that `replyOrFail` has started.
     package func follow(_ call: Call, _ source: any AnswerSource) { carrier(call)?.follow(call, source) }
 
-    /// The length of the rest is known, so the first part of the answer is sent.
+    /// Supplies the length of the remainder, which lets the first part of the response be sent.
     package func announceRest(_ call: Call, bytes: Int) { carrier(call)?.announceRest(call, bytes: bytes) }
 
-    /// Sends the next piece. `make` returns true for the last one. If it throws, the error is passed on and the call stays open.
+    /// Sends the next chunk. `make` returns true for the last one. If it throws, the error is rethrown and the call stays open.
     package func appendRest(_ call: Call, _ make: (inout [UInt8]) throws(GRPCStatus) -> Bool) throws(GRPCStatus) {
         try carrier(call)?.appendRest(call, make)
     }
 
-    /// Sends the beginning of a stream's message, of which so many bytes follow by `sendRest`.
+    /// Sends the first part of a stream message. `rest` more bytes must follow through `sendRest`.
     package func begin(_ call: Call, rest: Int, _ encode: (inout [UInt8]) -> Void) { carrier(call)?.begin(call, rest: rest, encode) }
 
     package func sendRest(_ call: Call, _ part: RawSpan) { carrier(call)?.sendRest(call, part) }

@@ -1,20 +1,20 @@
-// Counts the memory of one connection, and frees it on request: see `GRPCServer.makeRoom` and `reserve`.
+// Tracks one connection's resources and frees them on request; see `GRPCServer.makeRoom` and `reserve`.
 
 import GRPC
 import HTTP2
 import Primitives
 
 extension ServerConnection {
-    /// How useful a connection is.
+    /// The activity of a connection, which determines its eviction order.
     enum Use {
-        /// The connection has never received an answer, and is not waiting for one.
+        /// The connection has never made a request.
         case none
         /// No call is open on the connection.
         case idle
         case calls
     }
 
-    /// How the connection is used, and roughly since when. Meaningless bytes do not make a connection look more recent.
+    /// The connection's activity, and roughly since when. Bytes that do not form a request do not make an unused connection more recent.
     var use: (use: Use, since: UInt64) {
         switch wire {
         case .unknown: (.none, openedAt)
@@ -25,7 +25,7 @@ extension ServerConnection {
         }
     }
 
-    /// Closes the connection because its descriptor is needed elsewhere. HTTP/2 clients are told that no call was lost.
+    /// Closes the connection to free its descriptor. HTTP/2 clients get a GOAWAY, so they know that no call was lost.
     func giveWay() {
         if case .http2(let session) = wire {
             session.goAway(HTTP2ErrorCode.noError)
@@ -34,10 +34,10 @@ extension ServerConnection {
         close()
     }
 
-    // MARK: Messages that do not arrive
+    // MARK: Incomplete messages
 
-    /// Ends messages and bodies that take too long to arrive. This runs once a second and times only those that are still
-    /// incomplete at the second look, so that messages in a single piece cost nothing.
+    /// Fails messages and bodies that take too long to arrive. This runs once a second and starts timing a message only when it finds it
+    /// incomplete, so that messages that arrive in one chunk cost nothing.
     func expireArrivals(_ now: UInt64) {
         unfinishedSince = .max
         switch wire {
@@ -82,8 +82,8 @@ extension ServerConnection {
         refuse(
             slot, session,
             isLate
-                ? GRPCStatus(.deadlineExceeded, "the request did not arrive whole in time")
-                : GRPCStatus(.resourceExhausted, "the server has no room for more unfinished requests; this one was taking too long"))
+                ? GRPCStatus(.deadlineExceeded, "timed out waiting for the complete request")
+                : GRPCStatus(.resourceExhausted, "the server is buffering too many incomplete requests; this one was dropped as too slow"))
     }
 }
 

@@ -1,10 +1,10 @@
 // One accepted connection: a socket, which also does TLS, and the protocol that the first bytes (or ALPN) select.
 //
-//     socket -> HTTP/2 session -> calls        answers -> session -> one write per turn -> socket
+//     socket -> HTTP/2 session -> calls        responses -> session -> one write per loop iteration -> socket
 //            -> HTTP/1.1 parser -> requests
 //
-// While output waits for the peer, the session is not asked for more, and when much of it waits the socket is not read either. A
-// peer that does not read thus costs a bounded amount of memory.
+// While output is waiting for the peer, no more is pulled from the session, and if much is waiting the socket is not read either. A peer
+// that does not read therefore costs a bounded amount of memory.
 
 import GRPC
 import HTTP1
@@ -23,7 +23,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
     // The server outlives its connections, because it closes them first.
     private unowned(unsafe) var owner: GRPCServer
     var server: GRPCServer { unsafe owner }
-    /// When more than this is queued, it is sent before the end of the turn.
+    /// Queued output above this size is sent before the end of the loop iteration.
     private static let queuedSoonMax = 128 << 10
 
     let index: Int32
@@ -43,32 +43,32 @@ final class ServerConnection: SocketOwner, CallCarrier {
     var admission: GRPCServer.Admission?
     private var isHeld = false
     private var heldBytes: [UInt8] = []
-    /// Requests that were read, but wait because the connection has had its share of a turn (`TurnShares`).
+    /// Requests that were read but deferred, because the connection has used up its time slice (`TurnShares`).
     private var postponed: (bytes: [UInt8], start: Int) = ([], 0)
     private var share: (turn: UInt64, began: UInt64) = (0, 0)
     private var waitsForShare = false
-    /// On a further loop: the memory of its calls that the first server has not taken yet.
+    /// On an I/O thread: the bytes of this connection's events that the main server has not processed yet.
     var newsAhead = 0
-    /// The method of the last call, to tell what took long.
+    /// The method of the last call, for reporting what exceeded the time slice.
     var lastRoute: Int32 = -1
-    /// The number by which the server's observer of certificates knows this connection.
+    /// The ID of this connection in the server's `CertificateObserver`.
     private var certificateNumber: Int?
-    /// The size of unfinished messages and bodies, and the arrival time of the oldest, as of the last look.
+    /// The size of incomplete messages and bodies, and the arrival time of the oldest as of the last check.
     var unfinishedBytes = 0
     var unfinishedSince = UInt64.max
     var largeMessages = LargeMessages()
-    /// The size of answers that the peer has not taken, as of the last write.
+    /// The response bytes that the peer has not read, as of the last write.
     var unsentBytes = 0
     let openedAt: UInt64
     private(set) var lastRead: UInt64
     private var pingSentAt: UInt64 = 0
     private var lastPing: UInt64 = 0
     private var pingStrikes = 0
-    /// The session's turns at the last ping.
+    /// The session's `turnsTaken` at the last ping.
     private var turnsAtPing: UInt64 = 0
 
-    /// The number of the last request. It starts where no other connection of the server has been, so that a call that outlives its
-    /// connection is never taken for one of the next connection in its place.
+    /// The serial number of the last request. Each connection has its own range, so a `Call` that outlives its connection never matches a
+    /// call of the next connection with the same index.
     private var serial: UInt64
     let firstSerial: UInt64
 
@@ -99,7 +99,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
 
     func start() throws(SystemError) { try socket.start(self) }
 
-    /// Takes the socket off this loop (`MovingConnection`). Nil when something is under way that cannot be handed over.
+    /// Detaches the socket from this loop (`MovingConnection`). Returns nil if an operation in progress prevents the move.
     func leave(_ distant: DistantConnection) -> AcceptedSocket? {
         guard !isClosed, !isEnding, !closesAfterFlush, !isHeld, !isDirty, let released = socket.release() else { return nil }
         distant.certificateNumber = certificateNumber.take()
@@ -124,7 +124,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
 
     func mayRead() -> Bool {
         guard hasEnough else { return true }
-        // The next flush stops asking for input.
+        // The next flush removes the read interest.
         server.markDirty(self)
         return false
     }
@@ -150,14 +150,14 @@ final class ServerConnection: SocketOwner, CallCarrier {
         case .tlsEnded: closesAfterFlush = true
         case .inputEnded: endOfInput()
         case .distrusted:
-            // Nobody is under suspicion: calls under way have a second to end, and the client returns with another certificate.
-            announceDrain(GRPCStatus(.unavailable, "the authority of this client's certificate is not trusted any more"))
+            // This is a CA rotation, not a compromise: open calls get a second to finish, and the client reconnects with a new certificate.
+            announceDrain(GRPCStatus(.unavailable, "the CA of this client's certificate is no longer trusted"))
         case .gone: close()
         }
     }
 
-    /// Called when the peer sends no more. An HTTP/1.1 request still gets its answer. Calls over HTTP/2 end, because their client
-    /// could not take part in flow control any more.
+    /// Called when the peer has closed its side. An HTTP/1.1 request still gets its response. HTTP/2 calls end, because the client can no
+    /// longer send flow-control updates.
     private func endOfInput() {
         switch wire {
         case .http1(let exchange): exchange.endOfInput()
@@ -202,8 +202,8 @@ final class ServerConnection: SocketOwner, CallCarrier {
         }
     }
 
-    /// Sends large answers at once, before the next request is read. They are still in the processor's cache, and their memory can
-    /// be reused. Returns where to go on in another turn; nil when nothing is left.
+    /// Feeds requests to the session. Large responses are flushed before the next request is read, while they are still in the CPU cache
+    /// and so that their memory can be reused. Returns the offset at which to resume in a later iteration; nil if nothing is left.
     private func deliver(_ bytes: RawSpan, from start: Int, to session: ServerSession) -> Int? {
         if share.turn != server.loop.turns { share = (server.loop.turns, Clock.monotonic()) }
         var at = start
@@ -224,14 +224,14 @@ final class ServerConnection: SocketOwner, CallCarrier {
     private var hasPostponed: Bool { !postponed.bytes.isEmpty }
     private var isTooFarAhead: Bool { server.relay?.isTooFarAhead(self) ?? false }
 
-    /// Called when what has kept the connection from reading may be over.
+    /// Called when the condition that paused reading may have cleared.
     func readAgain() {
         server.markDirty(self)
         if hasPostponed && !waitsForShare { server.shares.add(index) }
         waitsForShare = hasPostponed
     }
 
-    /// Takes another share of what was postponed. True when there is more.
+    /// Processes deferred requests for one time slice. Returns true if more remain.
     func goOn() -> Bool {
         waitsForShare = false
         guard hasPostponed, !isTooFarAhead, let session else { return false }
@@ -273,7 +273,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
 
     // MARK: Writing
 
-    /// Sends the protocol's pending output. Called at the end of a turn.
+    /// Sends the protocol's pending output. Called at the end of each loop iteration.
     func flush() {
         guard !isClosed, !isEnding else { return }
         guard socket.drain() else { return updateInterest() }
@@ -297,7 +297,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
                 if !socket.write(output.rawSpan) { break }
                 exchange.goOn()
             }
-            // The buffer is kept for the next turn unless it is large, or the next answer has already begun.
+            // Keep the buffer for the next iteration, unless it is large or the next response has already started.
             if exchange.output.isEmpty && output.capacity <= 1 << 20 {
                 output.removeAll(keepingCapacity: true)
                 swap(&output, &exchange.output)
@@ -320,7 +320,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         socket.read(!closesAfterFlush && !hasMuch && !hasEnough && !isHeld)
     }
 
-    // MARK: The end
+    // MARK: Closing
 
     private func end() {
         isEnding = true
@@ -340,7 +340,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         server.removed(index)
     }
 
-    /// Tells the client that the connection will end soon and ends its streams, but still serves new calls.
+    /// Announces a graceful shutdown to the client and ends its streams, but still serves new calls.
     func announceDrain(_ status: GRPCStatus) {
         switch wire {
         case .http2(let session):
@@ -395,7 +395,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
     }
 
     func notePing(_ session: ServerSession) {
-        // A client that receives a large answer pings often to measure the connection. That is allowed.
+        // A client that receives a large response pings often to estimate the bandwidth. That is allowed.
         if session.turnsTaken != turnsAtPing {
             turnsAtPing = session.turnsTaken
             forgivePings()
@@ -420,7 +420,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         lastPing = 0
     }
 
-    /// Whether more input would only have to wait.
+    /// Whether reading should pause, because more input could not be processed yet.
     private var hasEnough: Bool {
         if case .http1(let exchange) = wire { exchange.isFull } else { hasPostponed || isTooFarAhead }
     }
@@ -442,7 +442,7 @@ final class ServerConnection: SocketOwner, CallCarrier {
         server.markDirty(self)
     }
 
-    /// Called after this side did not read for a while, so that the peer does not count as silent.
+    /// Restarts the read timeout after a pause on this side, so that the peer is not blamed for it.
     func forgiveSilence() { lastRead = server.loop.now }
 
     func nextSerial() -> UInt64 {

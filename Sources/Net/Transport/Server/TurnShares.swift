@@ -1,15 +1,15 @@
-// Shares a loop's time between connections, however many calls each has sent and whatever they cost. A connection that has had its
-// share waits here with the rest of its requests. Those that wait get one share each, in turn, and between them the loop serves others.
+// Divides a loop's time fairly between connections, regardless of the number and cost of their calls. A connection that has used up its
+// time slice waits here with its remaining requests. Waiting connections get one slice each, round robin, between other events.
 
 import Linux
 import Primitives
 
 final class TurnShares {
-    /// In nanoseconds. Some hundred small calls fit into it.
+    /// The time slice in nanoseconds, enough for a few hundred small calls.
     static let share: UInt64 = 500_000
-    /// The clock is read after so many calls.
+    /// The number of calls between two reads of the clock.
     static let callsUntimed = 8
-    /// What all that wait get in one turn.
+    /// The total time for all waiting connections in one loop iteration.
     static let turnMax: UInt64 = 2_000_000
 
     private let loop: EventLoop
@@ -17,13 +17,13 @@ final class TurnShares {
     private var waiting = Deque<Int32>()
     private var timer: TimerID?
 
-    /// `serve` gives a connection one share, and returns whether it wants another.
+    /// `serve` gives a connection one time slice, and returns whether it needs another.
     init(_ loop: EventLoop, _ serve: @escaping (_ connection: Int32) -> Bool) {
         self.loop = loop
         self.serve = serve
     }
 
-    /// It gets its share in the next turn at the earliest.
+    /// Queues a connection for a time slice, in the next loop iteration at the earliest.
     func add(_ connection: Int32) {
         waiting.append(connection)
         schedule()

@@ -1,5 +1,5 @@
-// The handshakes of TLS connections take place on threads of their own, because one costs as much as a hundred puts. A socket
-// hands over its session and what the client has sent, and gets both back with the answer. In between, nobody else touches them.
+// Runs TLS handshakes on a thread pool, because one costs as much as a hundred puts. A socket hands over its TLS session and the client's
+// bytes, and gets the session back with the output. No other thread touches them in between.
 
 import Glibc
 import Linux
@@ -13,17 +13,17 @@ package final class Handshakes: Sendable {
     }()
     private static let threadsMax = 8
 
-    /// A part of a handshake. The loop's thread makes it and gets it back; only the other thread uses it in between.
+    /// One step of a handshake. The loop's thread creates it and gets it back; only the pool thread uses it in between.
     final class Step: @unchecked Sendable {
         let socket: ServerSocket
         let tls: any TransportSecurity
-        /// The client's first bytes. Nothing was done for it yet.
+        /// Whether these are the client's first bytes, so that no work has been invested in this handshake yet.
         let isFirst: Bool
         private let bytes: [UInt8]
         private(set) var plain: [UInt8] = []
         private(set) var cipher: [UInt8] = []
         private(set) var goesOn = true
-        /// Who the client is, once the handshake is complete.
+        /// The client's identity, once the handshake is complete.
         private(set) var peer: SecuredPeer?
 
         init(_ socket: ServerSocket, _ tls: any TransportSecurity, _ bytes: [UInt8], isFirst: Bool) {
@@ -34,12 +34,12 @@ package final class Handshakes: Sendable {
         }
 
         fileprivate func take() {
-            // When many clients wait, some give up, and begin again. Their old handshakes must not delay the new ones.
+            // Under load, some waiting clients time out and reconnect. Their abandoned handshakes must not delay the new ones.
             if isFirst && socket.inputHasEnded {
                 goesOn = false
                 return
             }
-            // These variables are free during the call, because the session writes to both.
+            // Local variables avoid overlapping access, because the session writes to both buffers.
             let bytes = bytes
             var (plain, cipher): ([UInt8], [UInt8]) = ([], [])
             goesOn = tls.receive(bytes.rawSpan, plain: &plain, cipher: &cipher)
@@ -49,7 +49,7 @@ package final class Handshakes: Sendable {
     }
 
     private let queues: [BlockingQueue<(isFirst: Bool, run: @Sendable () -> Void)>]
-    /// They run as long as the process.
+    /// The threads run for the lifetime of the process.
     private let threads: [BackgroundThread]
 
     private init(threads count: Int) {
@@ -82,8 +82,8 @@ package final class Handshakes: Sendable {
     }
 }
 
-/// The order of steps when there are more clients than can be served at once. Handshakes that have begun are completed first: if all
-/// took turns, each client would wait until nearly all of them are done, and most would have given up by then.
+/// Orders handshake steps under overload. Handshakes in progress have priority over new ones: with round robin, each client would wait
+/// until nearly all were done, and most would have timed out by then.
 package struct HandshakeLine<Step> {
     private var begun = Deque<Step>()
     private var new = Deque<Step>()

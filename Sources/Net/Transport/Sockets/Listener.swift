@@ -1,6 +1,6 @@
-// Accepts connections for a server, leaving enough descriptors for the log, the store and the members (`DescriptorLimit`). Above
-// that limit the server is asked to close an idle connection. When all are in use the new connection is dropped, so that the client
-// can try another member, and the listener pauses for a moment instead of spinning. It logs this at most every ten seconds.
+// Accepts connections for a server, leaving enough file descriptors for the WAL, the store and peers (`DescriptorLimit`). Above that limit
+// it has the server close an idle connection. If there is none, the new connection is dropped so that the client can try another member,
+// and the listener pauses briefly instead of spinning. It logs this at most every ten seconds.
 
 import CLinux
 import Glibc
@@ -8,7 +8,7 @@ import Linux
 import Primitives
 
 package final class Listener: EventHandler {
-    /// In one turn. Thousands may come at once, and clients that are there already must not wait for them.
+    /// The maximum number of accepts per loop iteration, so that a burst of new connections does not delay existing clients.
     package static let acceptedMax = 16
 
     package let address: SocketAddress
@@ -16,7 +16,7 @@ package final class Listener: EventHandler {
     private let descriptor: Int32
     private let accepted: (Int32) -> Void
     private let report: (String) -> Void
-    /// Ends other connections to make room for a new one from this address; returns false when none can be ended.
+    /// Closes other connections to free a descriptor for a new one from this address. Returns false if none can be closed.
     private let makeRoom: (SocketAddress?) -> Bool
     /// Connections with descriptors from this number on are refused.
     private let line: Int32
@@ -74,7 +74,7 @@ package final class Listener: EventHandler {
         }
     }
 
-    /// Returns the connection under a number that it may keep; nil, with the connection closed, when there is none.
+    /// Returns a descriptor below the limit for the connection. If there is none, closes the connection and returns nil.
     private func belowLine(_ connection: Int32, _ refused: inout Set<String>) -> Int32? {
         if connection < line { return connection }
         defer { close(connection) }
@@ -94,7 +94,7 @@ package final class Listener: EventHandler {
             lastReport = loop.now
             report(
                 "connections to \(address) are refused: all \(line) file descriptors for them are in use; "
-                    + "raise the limit (LimitNOFILE=), or find out who has so many connections")
+                    + "raise the limit (LimitNOFILE=), or find the client that holds so many connections")
         }
         guard let registration else { return }
         loop.change(registration, readable: false, writable: false)

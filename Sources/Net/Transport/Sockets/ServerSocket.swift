@@ -1,4 +1,4 @@
-// An accepted socket with its TLS: plain bytes on one side, what the peer sends and gets on the other.
+// An accepted socket with optional TLS. Its owner reads and writes plaintext.
 //
 //     readable -> [TLS] -> owner                    owner -> [TLS] -> socket
 //
@@ -25,7 +25,8 @@ final class ServerSocket: EventHandler {
     private var backlogStart = 0
     private(set) var receivedBytes: UInt64
     private(set) var sentBytes: UInt64
-    /// 0 also when output has not been tried yet. TLS may add to the backlog in the middle of a turn; that is written at its end.
+    /// When the backlog last made progress; 0 if it is empty or no write has been tried yet. TLS may add to the backlog during a loop
+    /// iteration; that is written at the end of the iteration.
     private(set) var waitingSince: UInt64 = 0
 
     private var isClosed = false
@@ -34,10 +35,10 @@ final class ServerSocket: EventHandler {
     /// Everything was sent, and the peer has until this time to read it. If the socket were closed while input is unread, the
     /// kernel would send a reset, which can overtake the last bytes, for example an error page.
     private var lingersUntil: UInt64 = 0
-    /// Another thread works on the handshake, and `tls` is its own. What arrives meanwhile stays in the socket.
+    /// A handshake thread currently owns `tls`. Incoming data stays in the socket meanwhile.
     private var isShakingHands = false
     private var hasBegunHandshake = false
-    /// The owner knows that the peer's authority is no longer trusted.
+    /// The owner has been notified that the peer's CA is no longer trusted.
     private var isDistrusted = false
 
     init(_ accepted: AcceptedSocket, number: Int32, loop: EventLoop, input: InputBuffer) {
@@ -58,16 +59,16 @@ final class ServerSocket: EventHandler {
     // MARK: Reading
 
     func ready(readable: Bool, writable: Bool) {
-        // Nobody asked for input, so this is the end of the connection. It would be reported until the handshake's turn comes.
+        // Read interest is off, so this event is a hang-up. It would be reported repeatedly until the handshake step runs.
         if isShakingHands && readable { return tell(.gone) }
         // No read will report the hang-up, and no response can reach the peer: release the connection now.
         if readable, readsPaused || inputEnded, !isClosed, Socket.hasHungUp(descriptor) { return tell(.gone) }
         if writable { owner?.roomAvailable() }
         guard readable else { return }
         var turns = 0
-        // Polling is level-triggered: unread data is reported again, after other connections had their turn.
+        // Polling is level-triggered: unread data is reported again after other connections have been served.
         while turns < 4 && !isClosed && !readsPaused && !inputEnded && !isShakingHands {
-            // What arrives at the end is read only to be thrown away.
+            // While the socket lingers, input is read and discarded.
             if lingersUntil == 0, owner?.mayRead() != true { break }
             turns += 1
             let count = unsafe input.bytes.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
@@ -94,7 +95,7 @@ final class ServerSocket: EventHandler {
     }
 
     private func received(_ count: Int) {
-        // Borrows the loop's buffer for this call. Nobody else reads in the meantime.
+        // Borrows the loop's buffer for this call. No other socket reads in the meantime.
         var bytes: [UInt8] = []
         swap(&bytes, &input.bytes)
         defer { swap(&bytes, &input.bytes) }
@@ -130,7 +131,7 @@ final class ServerSocket: EventHandler {
         return unsafe recv(descriptor, &byte, 1, Int32(MSG_PEEK | MSG_DONTWAIT)) == 0
     }
 
-    /// A part of the handshake is done.
+    /// Called on the loop when a handshake step has completed.
     func tookStep(_ step: Handshakes.Step) {
         isShakingHands = false
         guard !isClosed else { return }
@@ -139,7 +140,7 @@ final class ServerSocket: EventHandler {
         if lingersUntil == 0 { updateInterest() }
     }
 
-    /// `peer`: who it is, if that was shown just now.
+    /// Delivers the result of decryption. `peer`: the peer's identity, if the handshake has just completed.
     private func took(_ plain: [UInt8], _ tls: any TransportSecurity, wasEstablished: Bool, _ peer: SecuredPeer?, goesOn: Bool) {
         if let peer { tell(.secured(peer)) }
         owner?.received(plain.rawSpan)
@@ -182,9 +183,9 @@ final class ServerSocket: EventHandler {
         return true
     }
 
-    /// The same for what waits.
+    /// Writes the backlog. Returns true if it is empty afterwards.
     func drain() -> Bool {
-        // The session must not be used now, so nothing can be added to what waits.
+        // A handshake thread owns the TLS session, so the caller must not write more.
         if isShakingHands { return false }
         guard backlogStart < backlog.count else { return true }
         let sent = unsafe backlog.withUnsafeBytes { bytes in
@@ -225,7 +226,7 @@ final class ServerSocket: EventHandler {
     }
 
     func read(_ isWanted: Bool) {
-        // At the end everything is read.
+        // A lingering socket always reads.
         if lingersUntil != 0 { return }
         readsPaused = !isWanted
         updateInterest()
@@ -236,9 +237,9 @@ final class ServerSocket: EventHandler {
         loop.change(registration, readable: !readsPaused && !inputEnded && !isShakingHands, writable: backlogStart < backlog.count)
     }
 
-    // MARK: The end
+    // MARK: Closing
 
-    /// Ends the connection after everything written so far. The owner is told when that is done (`SocketEvent.gone`).
+    /// Closes the connection gracefully after all output. The owner gets `SocketEvent.gone` when that is done.
     func end() {
         if inputEnded || lingersUntil != 0 { return tell(.gone) }
         lingersUntil = loop.now + 1_000_000_000
@@ -260,7 +261,7 @@ final class ServerSocket: EventHandler {
         owner = nil
     }
 
-    /// Gives the socket away, so that another loop can serve it. Nil when this is not the moment.
+    /// Detaches the socket so that another loop can serve it. Returns nil if it cannot be moved right now.
     func release() -> AcceptedSocket? {
         guard let registration, !isShakingHands, !takesCleartext, tls?.isEstablished != false else { return nil }
         guard lingersUntil == 0, !inputEnded, waitingBytes == 0 else { return nil }
@@ -279,7 +280,7 @@ final class ServerSocket: EventHandler {
         guard !isShakingHands, let tls else { return }
         if tls.isRevoked { return tell(.gone) }
         guard tls.isDistrusted else { return }
-        // The owner has had a second to end what was under way.
+        // The owner has had a second to finish its open calls.
         if isDistrusted { return tell(.gone) }
         isDistrusted = true
         tell(.distrusted)
@@ -291,7 +292,7 @@ final class InputBuffer {
     var bytes = [UInt8](repeating: 0, count: 65536)
 }
 
-/// A connection of which nobody reads yet, or no more.
+/// A socket that is not registered with a loop: newly accepted, or moving between loops.
 struct AcceptedSocket {
     var descriptor: Int32
     var tls: (any TransportSecurity)?

@@ -1,9 +1,9 @@
-/// The certificate that a client has shown and the server has verified. An authority can be removed only when no client needs it
-/// any more, and only the server sees that.
+/// A client certificate that the server has verified. A CA can be removed only when no client depends on it, and only the server can
+/// observe that.
 package struct ShownCertificate: Sendable, Hashable {
     package var subject: String
     package var issuer: String
-    /// The subject of the trusted authority at the end of the certificate's chain.
+    /// The subject of the trusted CA at the end of the certificate's chain.
     package var authority: String
     /// Seconds since 1970.
     package var notAfter: Int64

@@ -1,15 +1,15 @@
-// What a socket tells its connection, which reads and writes plain bytes and does not know who encrypts.
+// The interface between a socket and its connection, which handles only plaintext.
 
 import Linux
 import Primitives
 
-/// Is told what happens on a socket.
+/// Receives a socket's data and events.
 protocol SocketOwner: AnyObject {
-    /// Asked before each read. The owner says when to go on, with `read`.
+    /// Called before each read. After returning false, the owner resumes reading with `read`.
     func mayRead() -> Bool
-    /// Borrowed, and empty when the peer sent only bytes of TLS.
+    /// The bytes are valid only during the call. They are empty if the peer sent only TLS protocol data.
     func received(_ bytes: RawSpan)
-    /// There is something to send, or room to send more: call `drain`.
+    /// The socket has pending output or has become writable: call `drain`.
     func roomAvailable()
     func happened(_ event: SocketEvent)
 }
@@ -19,19 +19,19 @@ enum SocketEvent: Sendable {
     case cleartext
     /// TLS is established.
     case secured(SecuredPeer)
-    /// There was no agreement on TLS. The peer has been told.
+    /// The TLS handshake failed. The peer is sent an alert.
     case refused(reason: String, serverName: String)
     /// The peer has closed its TLS session, so nothing more can be sent to it.
     case tlsEnded
     /// The peer sends no more, but may still read.
     case inputEnded
-    /// The authority of the peer's certificate was trusted when the connection began, but no longer is.
+    /// The CA of the peer's certificate was trusted at the handshake, but no longer is.
     case distrusted
     /// The connection is over.
     case gone
 }
 
-/// What a TLS handshake has shown about a peer.
+/// The peer's identity and protocol, as established by a TLS handshake.
 struct SecuredPeer: Sendable {
     var commonName: String?
     var issuer: String?
