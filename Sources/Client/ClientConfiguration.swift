@@ -11,12 +11,14 @@ public struct ClientConfiguration: Sendable {
         public var trustedCA: String?
         /// The client certificate, for servers that require one.
         public var certificate: String
+        /// The private key for ``certificate``.
         public var key: String
         /// The name for which the servers' certificates must be valid, if it is not the endpoint's host.
         public var serverName: String
         /// Accepts any certificate. Others can then read and change the traffic.
         public var insecureSkipVerify: Bool
 
+        /// Creates TLS settings. By default the server is verified against the system's CAs, and no client certificate is sent.
         public init(
             trustedCA: String? = nil, certificate: String = "", key: String = "", serverName: String = "",
             insecureSkipVerify: Bool = false
@@ -31,9 +33,12 @@ public struct ClientConfiguration: Sendable {
 
     /// A user name and password for etcd's built-in authentication.
     public struct Credentials: Sendable {
+        /// The user name.
         public var user: String
+        /// The user's password.
         public var password: String
 
+        /// Creates credentials from a user name and a password.
         public init(user: String, password: String) {
             self.user = user
             self.password = password
@@ -43,7 +48,9 @@ public struct ClientConfiguration: Sendable {
     /// `host:port`, or a URL with http, https, unix or unixs. http is cleartext and https TLS; without a scheme it is TLS
     /// when ``tls`` is set.
     public var endpoints: [String]
+    /// The TLS settings. If nil, `https` and `unixs` endpoints use the defaults, and other endpoints use cleartext.
     public var tls: TLS?
+    /// The user to authenticate as. The client obtains and renews the auth token by itself.
     public var credentials: Credentials?
     /// A token that was issued elsewhere, such as a JWT, instead of ``credentials``.
     public var token: String?
@@ -70,6 +77,7 @@ public struct ClientConfiguration: Sendable {
     /// The seed of the jitter, for repeatable tests.
     package var seed: UInt64?
 
+    /// Creates a configuration with the defaults for all other settings.
     public init(endpoints: [String] = ["127.0.0.1:2379"], timeout: Duration? = .seconds(10)) {
         self.endpoints = endpoints
         self.timeout = timeout

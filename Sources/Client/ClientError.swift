@@ -27,23 +27,35 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
 
         /// The task was cancelled, or the client closed.
         public static let cancelled = Code(number: 1)
+        /// An error without a more specific code. The lock and election services report all their errors this way.
         public static let unknown = Code(number: 2)
+        /// The request is invalid, for example because its key is empty or the password is wrong.
         public static let invalidArgument = Code(number: 3)
         /// The deadline passed. A write may have been applied nevertheless.
         public static let deadlineExceeded = Code(number: 4)
+        /// The lease or member does not exist.
         public static let notFound = Code(number: 5)
+        /// The entity to be created already exists.
         public static let alreadyExists = Code(number: 6)
+        /// The user lacks the permission for this request.
         public static let permissionDenied = Code(number: 7)
+        /// A limit was exceeded, such as the storage quota or the maximum message size.
         public static let resourceExhausted = Code(number: 8)
+        /// The cluster's state does not allow the request, for example because the user or lease already exists.
         public static let failedPrecondition = Code(number: 9)
+        /// The operation was aborted because of a conflict.
         public static let aborted = Code(number: 10)
         /// The revision has been compacted, or does not exist yet.
         public static let outOfRange = Code(number: 11)
+        /// The server does not implement the method.
         public static let unimplemented = Code(number: 12)
+        /// A protocol error, such as a message that cannot be decoded.
         public static let `internal` = Code(number: 13)
         /// No member could serve the call. Reads have already been retried; a write may have been applied.
         public static let unavailable = Code(number: 14)
+        /// Data is corrupt or incomplete.
         public static let dataLoss = Code(number: 15)
+        /// The auth token is invalid or has expired.
         public static let unauthenticated = Code(number: 16)
 
         /// gRPC's name for the code: `InvalidArgument`.
@@ -59,6 +71,7 @@ public struct ClientError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The endpoint that responded; empty if none did.
     public var endpoint: String
 
+    /// Creates an error, for example in a test double.
     public init(code: Code, message: String, detail: String = "", endpoint: String = "") {
         self.code = code
         self.message = message

@@ -8,18 +8,24 @@ import Primitives
 ///     let b = Blob([0, 1, 255])
 ///     print(a.text, b.bytes.count)
 public struct Blob: Hashable, Sendable {
+    /// The raw bytes.
     public var bytes: [UInt8]
 
+    /// Creates a blob from raw bytes.
     public init(_ bytes: [UInt8] = []) { self.bytes = bytes }
+    /// Creates a blob from the UTF-8 encoding of a string.
     public init(_ text: some StringProtocol) { bytes = Array(text.utf8) }
 
     /// The bytes as UTF-8 text. Invalid bytes become U+FFFD.
     public var text: String { String(decoding: bytes, as: UTF8.self) }
 
+    /// Whether the blob has no bytes.
     public var isEmpty: Bool { bytes.isEmpty }
 
+    /// Whether the blob begins with the bytes of `prefix`.
     public func hasPrefix(_ prefix: Blob) -> Bool { bytes.starts(with: prefix.bytes) }
 
+    /// Concatenates two blobs.
     public static func + (a: Blob, b: Blob) -> Blob { Blob(a.bytes + b.bytes) }
 }
 
@@ -29,10 +35,12 @@ extension Blob: Comparable {
 }
 
 extension Blob: ExpressibleByStringLiteral, ExpressibleByStringInterpolation {
+    /// Creates a blob from the UTF-8 encoding of a string literal.
     public init(stringLiteral text: String) { self.init(text) }
 }
 
 extension Blob: CustomStringConvertible {
+    /// The same as ``text``.
     public var description: String { text }
 }
 
@@ -70,6 +78,7 @@ public struct KeyRange: Hashable, Sendable {
     /// `start` and all keys after it.
     public static func from(_ start: Blob) -> KeyRange { KeyRange(start, Blob([0])) }
 
+    /// All keys.
     public static let all = KeyRange(Blob([0]), Blob([0]))
 
     var endBytes: [UInt8] { end?.bytes ?? [] }

@@ -96,12 +96,14 @@ public struct Pages: AsyncSequence, Sendable {
     let size: Int
     let revision: Int64?
 
+    /// Reads one page per call of `next`.
     public struct Iterator: AsyncIteratorProtocol {
         let client: Client
         let size: Int
         var rest: KeyRange?
         var revision: Int64?
 
+        /// Reads the next page; nil after the last one.
         public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> Listing? {
             guard let range = rest else { return nil }
             let page = try await client.list(range, limit: size, at: revision)
@@ -111,5 +113,6 @@ public struct Pages: AsyncSequence, Sendable {
         }
     }
 
+    /// Returns an iterator that starts at the first page.
     public func makeAsyncIterator() -> Iterator { Iterator(client: client, size: size, rest: range, revision: revision) }
 }

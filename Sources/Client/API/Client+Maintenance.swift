@@ -5,11 +5,15 @@ import Protobuf
 
 /// A member of the cluster.
 public struct ClusterMember: Hashable, Sendable {
+    /// The member's ID, unique within the cluster.
     public var id: UInt64
     /// Empty until the member has started for the first time.
     public var name: String
+    /// The URLs at which other members reach this member.
     public var peerURLs: [String]
+    /// The URLs that the member advertises to clients.
     public var clientURLs: [String]
+    /// Whether the member is a learner, which replicates data but does not vote.
     public var isLearner: Bool
 
     init(_ member: Member) {
@@ -23,31 +27,42 @@ public struct ClusterMember: Hashable, Sendable {
 
 /// The state of one server.
 public struct ServerStatus: Sendable {
+    /// The ID of the member that responded.
     public var memberID: UInt64
+    /// The etcd version that the server reports.
     public var version: String
     /// The ID of the leader according to this server; 0 if it has no leader.
     public var leaderID: UInt64
+    /// The current revision of the server's key-value store.
     public var revision: Int64
     /// The size of the database file in bytes.
     public var storeBytes: Int64
+    /// The part of ``storeBytes`` that is in use. Defragmentation releases the difference.
     public var storeBytesInUse: Int64
+    /// The server's current Raft term.
     public var raftTerm: UInt64
+    /// The index of the last Raft entry that the server knows to be committed.
     public var raftIndex: UInt64
+    /// The index of the last Raft entry that the server has applied.
     public var appliedIndex: UInt64
+    /// Whether the server is a learner.
     public var isLearner: Bool
     /// Problems that the server reports.
     public var errors: [String]
 
+    /// Whether the server considers itself the leader.
     public var isLeader: Bool { leaderID != 0 && leaderID == memberID }
 }
 
 /// A cluster-wide alarm, which restricts the cluster until it is disarmed.
 public struct Alarm: Hashable, Sendable {
+    /// The cause of an alarm.
     public enum Kind: Hashable, Sendable {
         /// The storage quota is exceeded, and writes are rejected.
         case noSpace
         /// A member's data differs from the others'.
         case corrupt
+        /// An alarm type that this client does not know, with its protobuf enum value.
         case other(Int32)
 
         init(_ wire: AlarmType) {
@@ -67,13 +82,16 @@ public struct Alarm: Hashable, Sendable {
         }
     }
 
+    /// The ID of the member that raised the alarm.
     public var memberID: UInt64
+    /// The cause of the alarm.
     public var kind: Kind
 }
 
 extension Client {
     // MARK: Members
 
+    /// Lists the members of the cluster, with a linearizable read.
     public func members(timeout: Duration? = nil) async throws(ClientError) -> [ClusterMember] {
         try await cluster.memberList(MemberListRequest(linearizable: true), options(timeout)).members.map { ClusterMember($0) }
     }
@@ -85,6 +103,8 @@ extension Client {
         if !endpoints.isEmpty { setEndpoints(endpoints) }
     }
 
+    /// Adds a member to the cluster's configuration and returns it. Start the new server afterwards. A learner does not count towards the
+    /// quorum until it is promoted with ``promoteMember(_:timeout:)``.
     @discardableResult
     public func addMember(
         peerURLs: [String], asLearner: Bool = false, timeout: Duration? = nil
@@ -93,10 +113,12 @@ extension Client {
         return ClusterMember(try await cluster.memberAdd(request, options(timeout)).member ?? Member())
     }
 
+    /// Removes a member from the cluster.
     public func removeMember(_ id: UInt64, timeout: Duration? = nil) async throws(ClientError) {
         _ = try await cluster.memberRemove(MemberRemoveRequest(id: id), options(timeout))
     }
 
+    /// Replaces the peer URLs of a member.
     public func updateMember(_ id: UInt64, peerURLs: [String], timeout: Duration? = nil) async throws(ClientError) {
         _ = try await cluster.memberUpdate(MemberUpdateRequest(id: id, peerURLs: peerURLs), options(timeout))
     }
@@ -142,6 +164,7 @@ extension Client {
 
     // MARK: Alarms
 
+    /// Lists the active alarms.
     public func alarms(timeout: Duration? = nil) async throws(ClientError) -> [Alarm] {
         try await maintenance.alarm(AlarmRequest(action: .get), options(timeout)).alarms.map {
             Alarm(memberID: $0.memberID, kind: Alarm.Kind($0.alarm))
@@ -167,7 +190,9 @@ extension Client {
 
 /// The chunks of a snapshot; see ``Client/snapshot(of:)``.
 public struct Snapshot: AsyncSequence, Sendable {
+    /// One chunk of the snapshot file.
     public struct Piece: Sendable {
+        /// The bytes of this chunk.
         public var bytes: [UInt8]
         /// The number of database bytes that follow this chunk.
         public var remaining: UInt64
@@ -176,10 +201,12 @@ public struct Snapshot: AsyncSequence, Sendable {
     let client: Client
     let endpoint: String
 
+    /// Receives the chunks of one snapshot.
     public struct Iterator: AsyncIteratorProtocol {
         let stream: RawStream<SnapshotRequest, SnapshotResponse>
         var remaining: UInt64 = 1
 
+        /// Returns the next chunk; nil after the last one. Throws if the stream ends before the snapshot is complete.
         public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> Piece? {
             guard let answer = try await stream.next() else {
                 if remaining == 0 { return nil }
@@ -190,6 +217,7 @@ public struct Snapshot: AsyncSequence, Sendable {
         }
     }
 
+    /// Returns an iterator that requests a new snapshot.
     public func makeAsyncIterator() -> Iterator {
         Iterator(stream: client.maintenance.snapshot(SnapshotRequest(), CallOptions(endpoint: endpoint)))
     }

@@ -5,7 +5,9 @@ import Protobuf
 
 /// A key with its value, its revisions and its version.
 public struct KeyValuePair: Hashable, Sendable {
+    /// The key.
     public var key: Blob
+    /// The value. Empty if only keys were requested.
     public var value: Blob
     /// The revision that created the key.
     public var createRevision: Int64
@@ -28,7 +30,9 @@ public struct KeyValuePair: Hashable, Sendable {
 
 /// The id of a lease.
 public struct LeaseID: Hashable, Sendable, CustomStringConvertible {
+    /// The ID as a number, as in etcd's API.
     public let number: Int64
+    /// Creates a lease ID from its number.
     public init(number: Int64) { self.number = number }
     /// The id in hexadecimal, as other tools show it.
     public var description: String {
@@ -38,6 +42,7 @@ public struct LeaseID: Hashable, Sendable, CustomStringConvertible {
 
 /// The pairs in a range, all read at one revision.
 public struct Listing: Sendable {
+    /// The key-value pairs, in key order.
     public var pairs: [KeyValuePair]
     /// The number of keys in the range, including those beyond a limit.
     public var count: Int
@@ -71,6 +76,7 @@ public struct PutResult: Sendable {
 public struct DeleteResult: Sendable {
     /// The number of deleted keys.
     public var count: Int
+    /// The cluster's revision after the deletion.
     public var revision: Int64
     /// The deleted pairs, if they were requested.
     public var previous: [KeyValuePair]

@@ -27,6 +27,7 @@ public final class Lease: Sendable {
         var nextWaiter = 0
     }
 
+    /// The lease's ID. Pass it to `put` to attach a key to the lease.
     public let id: LeaseID
     let client: Client
     private let state: Mutex<State>
@@ -151,6 +152,7 @@ public final class Lease: Sendable {
 
 /// The state of a lease as the cluster reports it.
 public struct LeaseInfo: Sendable {
+    /// The lease's ID.
     public var id: LeaseID
     /// The time to live that was granted.
     public var granted: Duration

@@ -133,6 +133,7 @@ extension Client {
 public final class Leadership: Sendable {
     /// The key that represents the leadership.
     public var key: Blob { Blob(leader.key) }
+    /// The lease that keeps the leadership.
     public let lease: Lease
     private let client: Client
     private let leader: LeaderKey
@@ -168,6 +169,7 @@ public struct Leaders: AsyncSequence, Sendable {
     let client: Client
     let election: Blob
 
+    /// Receives the leaders of an election.
     public struct Iterator: AsyncIteratorProtocol {
         let client: Client
         let election: Blob
@@ -175,6 +177,7 @@ public struct Leaders: AsyncSequence, Sendable {
         var last: KeyValuePair?
         var failures = 0
 
+        /// Waits for the next leader, or for a new value from the current one.
         public mutating func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> KeyValuePair? {
             while true {
                 do throws(ClientError) {
@@ -211,5 +214,6 @@ public struct Leaders: AsyncSequence, Sendable {
         }
     }
 
+    /// Returns an iterator that starts with the current leader.
     public func makeAsyncIterator() -> Iterator { Iterator(client: client, election: election) }
 }

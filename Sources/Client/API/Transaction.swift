@@ -17,7 +17,14 @@ import Protobuf
 public struct Transaction: Sendable {
     /// How the stored value or number must compare with the given one.
     public enum Relation: Sendable {
-        case equal, notEqual, greater, less
+        /// The stored one equals the given one.
+        case equal
+        /// The stored one differs from the given one.
+        case notEqual
+        /// The stored one is greater than the given one.
+        case greater
+        /// The stored one is less than the given one.
+        case less
 
         var wire: Compare.CompareResult {
             switch self {
@@ -39,19 +46,24 @@ public struct Transaction: Sendable {
                 rangeEnd: range.endBytes)
         }
 
+        /// Holds if the key exists.
         public static func exists(_ key: Blob) -> Condition { version(of: .key(key), .greater, 0) }
+        /// Holds if the key does not exist.
         public static func isAbsent(_ key: Blob) -> Condition { version(of: .key(key), .equal, 0) }
 
         /// Holds if the key has this value. Never holds for a key that does not exist.
         public static func value(of key: Blob, is value: Blob) -> Condition {
             Condition(.key(key), .equal, .value, .value(value.bytes))
         }
+        /// Compares the value of every key in the range, byte by byte.
         public static func value(of range: KeyRange, _ relation: Relation, _ value: Blob) -> Condition {
             Condition(range, relation, .value, .value(value.bytes))
         }
+        /// Compares the version: the number of writes since the key was created.
         public static func version(of range: KeyRange, _ relation: Relation, _ version: Int64) -> Condition {
             Condition(range, relation, .version, .version(version))
         }
+        /// Compares the revision at which the key was created.
         public static func createRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
             Condition(range, relation, .create, .createRevision(revision))
         }
@@ -59,6 +71,7 @@ public struct Transaction: Sendable {
         public static func modRevision(of range: KeyRange, _ relation: Relation, _ revision: Int64) -> Condition {
             Condition(range, relation, .mod, .modRevision(revision))
         }
+        /// Compares the ID of the key's lease. Nil stands for no lease.
         public static func lease(of range: KeyRange, _ relation: Relation, _ lease: LeaseID?) -> Condition {
             Condition(range, relation, .lease, .lease(lease?.number ?? 0))
         }
@@ -74,18 +87,23 @@ public struct Transaction: Sendable {
 
         private init(_ request: RequestOp.Request) { wire = RequestOp(request: request) }
 
+        /// Reads one key.
         public static func get(_ key: Blob) -> Operation { list(.key(key)) }
+        /// Reads the pairs of a range in key order. A `limit` of 0 means no limit.
         public static func list(_ range: KeyRange, limit: Int = 0) -> Operation {
             Operation(.requestRange(RangeRequest(key: range.start.bytes, rangeEnd: range.endBytes, limit: Int64(limit))))
         }
+        /// Writes a value, optionally attached to a lease.
         public static func put(_ key: Blob, _ value: Blob, lease: LeaseID? = nil, returningPrevious: Bool = false) -> Operation {
             Operation(
                 .requestPut(
                     PutRequest(key: key.bytes, value: value.bytes, lease: lease?.number ?? 0, prevKv: returningPrevious)))
         }
+        /// Deletes one key.
         public static func delete(_ key: Blob, returningPrevious: Bool = false) -> Operation {
             delete(.key(key), returningPrevious: returningPrevious)
         }
+        /// Deletes all keys of a range.
         public static func delete(_ range: KeyRange, returningPrevious: Bool = false) -> Operation {
             Operation(
                 .requestDeleteRange(
@@ -97,9 +115,13 @@ public struct Transaction: Sendable {
 
     /// The result of an operation.
     public enum Response: Sendable {
+        /// The result of a `get` or `list`.
         case list(Listing)
+        /// The result of a `put`.
         case put(PutResult)
+        /// The result of a `delete`.
         case delete(DeleteResult)
+        /// The result of a nested transaction.
         case transaction(TransactionResult)
 
         /// The pairs that a read returned; empty for other operations.
@@ -128,12 +150,16 @@ public struct Transaction: Sendable {
 
     /// Adds conditions, all of which must hold. A transaction without conditions always succeeds.
     public func when(_ conditions: Condition...) -> Transaction { with { $0.compare += conditions.map(\.wire) } }
+    /// Adds operations to run if all conditions hold.
     public func then(_ operations: Operation...) -> Transaction { with { $0.success += operations.map(\.wire) } }
+    /// Adds operations to run if any condition does not hold.
     public func otherwise(_ operations: Operation...) -> Transaction { with { $0.failure += operations.map(\.wire) } }
 
     /// Adds an array of conditions, all of which must hold.
     public func when(_ conditions: [Condition]) -> Transaction { with { $0.compare += conditions.map(\.wire) } }
+    /// Adds an array of operations to run if all conditions hold.
     public func then(_ operations: [Operation]) -> Transaction { with { $0.success += operations.map(\.wire) } }
+    /// Adds an array of operations to run if any condition does not hold.
     public func otherwise(_ operations: [Operation]) -> Transaction { with { $0.failure += operations.map(\.wire) } }
 
     private func with(_ change: (inout TxnRequest) -> Void) -> Transaction {

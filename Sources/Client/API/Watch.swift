@@ -14,17 +14,26 @@ import Protobuf
 
 /// One key that was written or deleted.
 public struct Change: Sendable {
-    public enum Kind: Sendable { case put, delete }
+    /// The type of a change.
+    public enum Kind: Sendable {
+        /// The key was written.
+        case put
+        /// The key was deleted.
+        case delete
+    }
 
+    /// Whether the key was written or deleted.
     public var kind: Kind
     /// The pair after the change. For a deleted key only `key` and `modRevision` are meaningful.
     public var pair: KeyValuePair
     /// The pair before the change, if it was requested and has not been compacted.
     public var previous: KeyValuePair?
 
+    /// The key that changed.
     public var key: Blob { pair.key }
     /// True for a put of a key that did not exist.
     public var isCreation: Bool { kind == .put && pair.createRevision == pair.modRevision }
+    /// The revision of the change.
     public var revision: Int64 { pair.modRevision }
 
     init(_ event: Event) {
@@ -50,6 +59,7 @@ public enum WatchEvent: Sendable {
 /// after the last revision it has reported. It ends with ``cancel()``, with the reader's task, or with an error that will not go
 /// away by itself, such as a missing permission.
 public final class Watch: AsyncSequence, Sendable {
+    /// The type of the sequence's elements.
     public typealias Element = WatchEvent
 
     /// Filters and additional information for a watch.
@@ -60,8 +70,10 @@ public final class Watch: AsyncSequence, Sendable {
         public var progress = false
         /// Omit put events.
         public var ignorePuts = false
+        /// Omit delete events.
         public var ignoreDeletes = false
 
+        /// Creates options. By default a watch reports all changes, without previous values or progress events.
         public init(previous: Bool = false, progress: Bool = false, ignorePuts: Bool = false, ignoreDeletes: Bool = false) {
             self.previous = previous
             self.progress = progress
@@ -70,6 +82,7 @@ public final class Watch: AsyncSequence, Sendable {
         }
     }
 
+    /// The keys that are watched.
     public let range: KeyRange
     /// The first revision whose changes are reported.
     public let startRevision: Int64
@@ -89,16 +102,20 @@ public final class Watch: AsyncSequence, Sendable {
     /// The next event; nil after ``cancel()``.
     public func next() async throws(ClientError) -> WatchEvent? { try await session.next() }
 
+    /// Iterates over the events of a watch. All iterators of a watch share its position.
     public struct Iterator: AsyncIteratorProtocol {
         let watch: Watch
 
+        /// Waits for the next event; nil after ``Watch/cancel()``.
         public func next() async throws(ClientError) -> WatchEvent? { try await watch.next() }
 
+        /// Waits for the next event, on the caller's actor; nil after ``Watch/cancel()``.
         public func next(isolation actor: isolated (any Actor)?) async throws(ClientError) -> WatchEvent? {
             try await watch.next()
         }
     }
 
+    /// Returns an iterator that continues with the next unread event.
     public func makeAsyncIterator() -> Iterator { Iterator(watch: self) }
 }
 

@@ -54,6 +54,7 @@ import Protobuf
 /// One client is enough for a whole process, and any number of tasks may use it concurrently. It keeps one connection per endpoint,
 /// balances calls across them, and avoids endpoints that fail. It connects on the first call.
 public final class Client: Sendable {
+    /// The configuration that the client was created with. ``setEndpoints(_:)`` does not change it.
     public let configuration: ClientConfiguration
     let transport: Transport
     private let tokens: TokenKeeper
