@@ -509,29 +509,3 @@ package final class GRPCServer {
         ticker = loop.schedule(after: 0) { [self] in tick(from: end) }
     }
 }
-
-/// TLS as a connection uses it: an engine between the socket and the protocol.
-package protocol TransportSecurity: AnyObject {
-    /// Takes ciphertext from the peer. Appends plaintext to `plain`, and ciphertext to be sent to `cipher`. False when the session
-    /// is over.
-    func receive(_ bytes: RawSpan, plain: inout [UInt8], cipher: inout [UInt8]) -> Bool
-    /// Encrypts `plain` and appends the result to `cipher`.
-    func seal(_ plain: RawSpan, cipher: inout [UInt8]) -> Bool
-    var isEstablished: Bool { get }
-    /// Why the session failed, for the log.
-    var failure: String? { get }
-    var negotiatedProtocol: String? { get }
-    var peerCommonName: String? { get }
-    var peerIssuer: String? { get }
-    /// The peer's certificate belongs to a host, and does not name a user.
-    var peerIsHost: Bool { get }
-    /// The certificate was revoked after the connection began.
-    var isRevoked: Bool { get }
-    /// The peer's CA was trusted at the handshake, but no longer is.
-    var isDistrusted: Bool { get }
-    /// The verified certificate. It is read once, when the connection begins.
-    var shownCertificate: ShownCertificate? { get }
-    /// The server name that the client requested (SNI).
-    var requestedServerName: String? { get }
-    func shutdown(cipher: inout [UInt8])
-}
