@@ -4,9 +4,9 @@ import Glibc
 
 final class BareDisk {
     enum Kind: CaseIterable {
-        /// A file that grows, as in anybody's first attempt, so that its new length is written as well.
+        /// A file that grows with each write, so that its new length must be synced as well.
         case growing
-        /// A file that already has its blocks, so that only the data is written.
+        /// A preallocated file, so that only the data is synced.
         case filled
     }
 
@@ -15,7 +15,7 @@ final class BareDisk {
     private var position = 0
     private static let bytes = 16 << 20
 
-    /// The file is created only once. Measuring right after writing megabytes would measure how the disk catches up.
+    /// The file is created only once: a measurement right after writing megabytes would measure the disk's write-back.
     init(_ path: String, _ kind: Kind) {
         self.kind = kind
         descriptor = unsafe open(path, O_RDWR | O_CREAT | O_TRUNC, 0o600)
@@ -37,7 +37,7 @@ final class BareDisk {
         var now = monotonic()
         while now < end {
             guard unsafe pwrite(descriptor, data, data.count, position) == data.count, fdatasync(descriptor) == 0 else {
-                fail("the disk does not write: errno \(errno)")
+                fail("write or fdatasync failed: errno \(errno)")
             }
             position += data.count
             if kind == .filled { position %= BareDisk.bytes - data.count }

@@ -1,4 +1,4 @@
-// An authority, and what it issued for servers and clients on this machine. Both servers under measurement use the same files.
+// A CA with a server and a client certificate for localhost. Both servers under test use the same files.
 
 import Crypto
 import Linux
@@ -11,7 +11,7 @@ struct BenchCertificates {
     private let clientCertificate: String
     private let clientKey: String
 
-    /// Writes the files into a folder.
+    /// Writes the files into a directory.
     init(in folder: String) {
         certificate = folder + "/server.pem"
         key = folder + "/server.key"
@@ -28,15 +28,15 @@ struct BenchCertificates {
                 try KeyFile.write(issuer.issue(profile, for: secret).pem, to: file, mode: 0o600)
                 try KeyFile.write(secret.pem, to: keyFile, mode: 0o600)
             }
-        } catch { fail("no certificates: \(error)") }
+        } catch { fail("cannot create certificates: \(error)") }
     }
 
-    /// The flags of both servers. `asksClients`: for a certificate of their own.
+    /// The TLS flags for both servers. `asksClients`: require client certificates.
     func flags(asksClients: Bool) -> [String] {
         ["--cert-file", certificate, "--key-file", key] + (asksClients ? ["--client-cert-auth", "--trusted-ca-file", authority] : [])
     }
 
-    /// What a client needs. It shows its certificate if it is asked for one.
+    /// The TLS context for clients. It presents the client certificate on request.
     func clients() -> TLSContext {
         do {
             return try TLSContext(.client(trustedCA: authority, certificate: clientCertificate, key: clientKey))

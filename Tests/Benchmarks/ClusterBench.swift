@@ -1,5 +1,5 @@
-// Compares three of our members with three real ones on the loopback interface. Both clusters run at once and are measured in
-// turns, like single members. CPU time is that of all three processes.
+// Compares a three-member Covey cluster with a three-member etcd cluster on loopback. Both run at the same time and are measured
+// alternately, like single members. CPU time is the sum of all three processes.
 
 import Glibc
 import Primitives
@@ -90,7 +90,7 @@ final class ClusterBench {
         report.add("three members: linearizable range on the followers (16 connections x 64)", figures(both, rate: 5))
     }
 
-    /// Sends the same number of puts per second to both, about half of what the slower one can take.
+    /// Sends both clusters the same fixed rate of puts, about half of what the slower one can sustain.
     private func offered() {
         let message = PutRequest(key: hot, value: value).encoded()
         var most = Double.infinity
@@ -104,7 +104,7 @@ final class ClusterBench {
         report.add("three members: \(fixed(rate, 0)) puts offered a second", figures(both, p99: 2))
     }
 
-    /// All of them come to the leader, which must stay it.
+    /// All new connections go to the leader, which must remain the leader.
     private func newcomers() {
         var results = [NewcomerLoad.Result(), NewcomerLoad.Result()]
         var changes = [0.0, 0.0]
@@ -118,11 +118,11 @@ final class ClusterBench {
         }
         report.add(
             "three members: 10,000 new TLS connections to the leader offered in ten seconds",
-            [Figure(name: "changes of the leader", unit: "", ours: changes[0], theirs: changes[1], limit: 0)]
+            [Figure(name: "leader changes", unit: "", ours: changes[0], theirs: changes[1], limit: 0)]
                 + NewcomerLoad.figures(&results, report))
     }
 
-    /// Measures how long a follower needs to answer a linearizable read after it was away while a gibibyte was written.
+    /// Measures how long a follower needs to serve a linearizable read after it missed a gibibyte of writes.
     private func recover() {
         var results: [(seconds: Double, memory: Double)] = []
         for cluster in [covey, etcd] {
@@ -142,7 +142,7 @@ final class ClusterBench {
                 }
             }
             load.run(ports: others.map(\.port))
-            if load.completed != calls { fail("\(cluster.name): \(load.completed) of \(calls) puts of 12 KiB were made") }
+            if load.completed != calls { fail("\(cluster.name): \(load.completed) of \(calls) puts of 12 KiB succeeded") }
             sleep(3)
             let before = others.map { $0.mebibytes("RssAnon") }
             var most = 0.0
@@ -150,22 +150,22 @@ final class ClusterBench {
             away.launch()
             while !UnaryLoad.isAnswered(port: away.port) {
                 for (i, member) in others.enumerated() { most = max(most, member.mebibytes("RssAnon") - before[i]) }
-                if monotonic() - begin > 300_000_000_000 { fail("\(cluster.name): the member that was away does not come back") }
+                if monotonic() - begin > 300_000_000_000 { fail("\(cluster.name): the restarted member did not catch up") }
                 usleep(10_000)
             }
             results.append((Double(monotonic() - begin) / 1e9, most))
         }
         report.add(
-            "three members: one returns that is 1 GiB behind",
+            "three members: a follower restarts 1 GiB behind",
             [
-                Figure(name: "until it answers", unit: "s", ours: results[0].seconds, theirs: results[1].seconds, target: 1),
+                Figure(name: "time to the first response", unit: "s", ours: results[0].seconds, theirs: results[1].seconds, target: 1),
                 Figure(name: "anonymous memory added to the others", unit: "MiB", ours: results[0].memory, theirs: results[1].memory),
             ])
-        report.note("a member that returns may take 64 MiB of memory from the others at most")
+        report.note("a member that catches up may cost the others at most 64 MiB of memory")
     }
 }
 
-/// A cluster of three members that run the same program.
+/// A cluster of three members that run the same binary.
 final class MeasuredCluster {
     let name: String
     let members: [MeasuredServer]
@@ -202,7 +202,7 @@ final class MeasuredCluster {
 
     private func leads(_ member: MeasuredServer) -> Bool { metric("etcd_server_is_leader", of: member) == 1 }
 
-    /// The load before may have caused an election, which is waited for.
+    /// The current leader. Waits for an election that the preceding load may have caused.
     var leader: MeasuredServer {
         let begin = monotonic()
         while true {
@@ -213,10 +213,10 @@ final class MeasuredCluster {
         }
     }
 
-    /// How often a member has seen another leader, added up over all members.
+    /// The number of leader changes, summed over all members.
     var leaderChanges: Double { members.reduce(0) { $0 + metric("etcd_server_leader_changes_seen_total", of: $1) } }
 
-    /// Members that do not lead, just now.
+    /// The current followers.
     private var following: [MeasuredServer] {
         let leader = leader
         return members.filter { $0 !== leader }

@@ -1,5 +1,5 @@
-// Measures the network stack alone: a unary echo, compared with etcd's serializable Range, its cheapest call. h2load, which knows
-// neither server, loads both, over cleartext and over TLS.
+// Measures the network stack alone: a unary echo, compared with etcd's cheapest call, a serializable Range. The independent load generator
+// h2load drives both, over cleartext and over TLS.
 
 import Glibc
 import Primitives
@@ -30,7 +30,7 @@ final class EchoBench {
         let put = PutRequest(key: key, value: key).encoded()
         UnaryLoad(.init(connections: 1, streams: 1, calls: 1), LoadMethod("/etcdserverpb.KV/Put"), put).run(port: server.port)
         let message = RangeRequest(key: key, serializable: true).encoded()
-        // Starts this program again as a separate process.
+        // Starts this executable again as a separate process.
         guard let program = CommandLine.arguments.first.map({ $0.contains("/") ? $0 : "/proc/self/exe" }) else { return }
         for (one, target) in [(BenchCase.echo, 6.0), (BenchCase.echoTLS, 4.0)] where options.wants(one) {
             let isTLS = one == .echoTLS

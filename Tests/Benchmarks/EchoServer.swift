@@ -1,5 +1,5 @@
-// A server that consists of the network stack and nothing else. It answers /echo.Echo/Unary with its input and keeps
-// /echo.Echo/Open streams open. It prints its port, and ends when standard input ends.
+// A server that consists of the network stack alone. It echoes /echo.Echo/Unary requests and keeps /echo.Echo/Open streams open. It prints
+// its port, and exits when standard input is closed.
 
 import GRPC
 import Glibc

@@ -32,7 +32,7 @@ struct Figure {
     var isBetterHigh = false
     /// How many times better Covey should be.
     var target: Double?
-    /// The most that Covey's value may be, whatever the other one is.
+    /// An absolute upper limit for Covey's value, independent of etcd's.
     var limit: Double?
 
     /// How many times better Covey is.

@@ -1,11 +1,11 @@
-// Uses h2load to load a server. It reads answers in small pieces and decodes none, so it takes little processor time even for
-// answers of hundreds of kilobytes.
+// Loads a server with h2load, which reads responses in small chunks and does not decode them. It therefore uses little CPU even for
+// responses of hundreds of kilobytes.
 
 import Primitives
 import TestSupport
 import WAL
 
-/// A message of gRPC with its length in front.
+/// Adds the five-byte gRPC header to a message.
 func framed(_ message: [UInt8]) -> [UInt8] {
     [0] + (0..<4).map { UInt8(truncatingIfNeeded: UInt32(message.count) >> (24 - 8 * $0)) } + message
 }
@@ -14,10 +14,10 @@ struct H2Load {
     var connections = 16
     var streams = 64
     var seconds = 2.0
-    /// A folder for the request's body, and for what each call took.
+    /// A directory for the request body and the latency log.
     var folder: String
 
-    /// Unary calls with one message, again and again.
+    /// Repeats a unary call with the same message.
     func run(_ url: String, _ message: [UInt8], timesCalls: Bool = false) -> Outcome {
         guard let h2load = RealTools.h2load else { fail("no h2load; `make deps` installs it") }
         let (body, log) = (folder + "/body", folder + "/calls")
@@ -37,14 +37,14 @@ struct H2Load {
             let words = line.split { $0 == " " || $0 == "," }
             if line.hasPrefix("finished in") { rate = Double(words[3]) ?? 0 }
             if line.hasPrefix("requests:") { (done, failed) = (Int(words[5]) ?? 0, Int(words[9]) ?? 1) }
-            // An error is an answer without data.
+            // A failed call has a response without data.
             if line.hasPrefix("traffic:") { data = Int(words.dropLast(1).last?.filter(\.isNumber) ?? "") ?? 0 }
         }
         guard done > 0, failed == 0, data >= done * 5 else { fail("h2load \(url): \(result.output)") }
         return Outcome(rates: [rate], count: done, latencies: timesCalls ? latencies(log) : Latencies())
     }
 
-    /// A line a call: when it began, its status, how many microseconds it took.
+    /// Parses h2load's log, which has one line per call: start time, status, and latency in microseconds.
     private func latencies(_ log: String) -> Latencies {
         var latencies = Latencies()
         let bytes: [UInt8]

@@ -32,7 +32,7 @@ struct LargeLists {
             server.startEmpty()
             fill(server)
         }
-        // Sizes are compared with each other, so each round has all of them. Other work on the machine can only make a list dearer.
+        // Sizes are compared with each other, so each round runs all of them. Background load can only make a list more expensive.
         let rounds = (0..<rounds).map { _ in
             servers.map { server in
                 QuietMachine.wait(report)
@@ -51,7 +51,7 @@ struct LargeLists {
                 "list of \(size) MB, keys of 1 kB, one after the other",
                 [
                     Figure(name: "server CPU per MB", unit: "ms", ours: results[0].cpu, theirs: results[1].cpu, target: 3),
-                    Figure(name: "the same over that of 10 MB", unit: "x", ours: growth[0], theirs: growth[1], limit: 1.2),
+                    Figure(name: "CPU per MB relative to 10 MB", unit: "x", ours: growth[0], theirs: growth[1], limit: 1.2),
                     Figure(name: "memory added", unit: "MiB", ours: results[0].memory, theirs: results[1].memory, limit: 8),
                 ])
         }
@@ -73,9 +73,9 @@ struct LargeLists {
             var figures: [Figure] = []
             for (i, call) in ["puts", "reads"].enumerated() {
                 figures += [
-                    Figure(name: "p99 of \(call) without them", unit: "us", ours: quiet[0][i], theirs: quiet[1][i]),
+                    Figure(name: "p99 of \(call) without that load", unit: "us", ours: quiet[0][i], theirs: quiet[1][i]),
                     Figure(
-                        name: "p99 of \(call) beside them", unit: "us", ours: beside[0].p99[i], theirs: beside[1].p99[i],
+                        name: "p99 of \(call) under that load", unit: "us", ours: beside[0].p99[i], theirs: beside[1].p99[i],
                         limit: 2 * quiet[0][i] + 5_000),
                 ]
             }
@@ -86,7 +86,7 @@ struct LargeLists {
         for server in servers { server.startEmpty() }
     }
 
-    /// The order is neither sorted nor random, so that neighbours in an answer are not neighbours in the store.
+    /// Inserts keys in a fixed scattered order, so that adjacent keys in a response are not adjacent in the store.
     private func fill(_ server: MeasuredServer) {
         let keys = LargeLists.megabytes.reduce(0, max) * 1000
         let load = UnaryLoad(.init(connections: 16, streams: 64, calls: keys), LargeLists.put, []) { i, message in
@@ -94,20 +94,20 @@ struct LargeLists {
             message = PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 960)).encoded()
         }
         load.run(port: server.port)
-        if load.failed > 0 { fail("\(server.name) refuses to put") }
+        if load.failed > 0 { fail("\(server.name) failed a put") }
     }
 
-    /// It has no limit: with one, etcd would count all the keys that follow, and a short list would seem dearer than it is.
+    /// The request has no limit: with one, etcd would count all following keys, and a short list would seem more expensive than it is.
     private func list(_ megabytes: Int) -> [UInt8] {
         RangeRequest(key: Array("list/".utf8), rangeEnd: Array("list/\(100_000_000 + megabytes * 1000)".utf8)).encoded()
     }
 
-    /// Of the pages of a list of 50 MB the one in the middle: what a page costs a server can depend on how many keys follow.
+    /// The middle page of a 50 MB list. The cost of a page can depend on how many keys follow it.
     private var middlePage: [UInt8] {
         RangeRequest(key: Array("list/100025000".utf8), rangeEnd: Array("list/100050000".utf8), limit: 500).encoded()
     }
 
-    /// The milliseconds for each megabyte, and the largest increase of anonymous memory.
+    /// Returns the CPU milliseconds per megabyte, and the peak increase of anonymous memory.
     private func lists(_ server: MeasuredServer, _ megabytes: Int) -> (cpu: Double, memory: Double) {
         let count = max(1, 300 / megabytes)
         let (before, cpu) = (server.mebibytes("RssAnon"), server.cpuSeconds)
@@ -115,7 +115,7 @@ struct LargeLists {
         let load = UnaryLoad(.init(connections: 1, streams: 1, calls: count), LargeLists.range, list(megabytes))
         load.lookingOn = { most = max(most, server.mebibytes("RssAnon")) }
         load.run(port: server.port)
-        if load.failed > 0 { fail("\(server.name) refuses to list") }
+        if load.failed > 0 { fail("\(server.name) failed a list") }
         return ((server.cpuSeconds - cpu) * 1000 / Double(count * megabytes), most - before)
     }
 
@@ -126,7 +126,7 @@ struct LargeLists {
         }
     }
 
-    /// Those of one client's puts, and then those of its reads.
+    /// The latencies of one client's puts, and then of its reads.
     private func delays(_ server: MeasuredServer) -> [Latencies] {
         let key = Array("bench/hot".utf8)
         let put = PutRequest(key: key, value: [UInt8](repeating: 0x78, count: 256)).encoded()
@@ -138,7 +138,7 @@ struct LargeLists {
         }
     }
 
-    /// The same while others send one request over and over.
+    /// Like `delays`, while other clients repeat one request continuously.
     private func delaysBeside(_ request: [UInt8], _ readers: Int, _ server: MeasuredServer) -> (delays: [Latencies], answers: Double) {
         QuietMachine.wait(report)
         let done = Mutex(0.0)
@@ -148,7 +148,7 @@ struct LargeLists {
                 .run("http://127.0.0.1:\(port)/etcdserverpb.KV/Range", request)
             done.withLock { $0 = outcome.rate }
         }
-        // Waits until the requests are being answered.
+        // Wait until the background load is running.
         usleep(500_000)
         let delays = delays(server)
         others.join()

@@ -1,6 +1,6 @@
-// Measures a store of some 8 GB with ten million keys: how long it takes to fill, the memory of the server, its starts, and puts. It takes
-// a quarter of an hour and 30 GB of disk, so it runs only by name. The servers run one after the other, because each wants the whole
-// memory of the machine.
+// Measures a store of about 8 GB with ten million keys: fill time, server memory, restart time, and puts. It takes a quarter of an hour and
+// 30 GB of disk, so it runs only when named explicitly. The servers run one after the other, because each needs all the memory of the
+// machine.
 
 import Glibc
 import Primitives
@@ -26,7 +26,7 @@ struct LargeStore {
     /// With a key of 32 bytes and all numbers, five pairs fit on a page of 4 KiB.
     private static let value = [UInt8](repeating: 0x78, count: 730)
     private static let key = Array("/registry/pods/default/000000000".utf8)
-    /// So many fit into one frame.
+    /// The number of puts per transaction, chosen to fit into one HTTP/2 frame.
     private static let putsInOne = 20
 
     /// `servers`: Covey and the server to compare it with.
@@ -47,9 +47,9 @@ struct LargeStore {
             [
                 Figure(name: "fill, keys", unit: "1/s", ours: a.fill, theirs: b.fill, isBetterHigh: true),
                 Figure(name: "resident memory, filled", unit: "MiB", ours: a.filled, theirs: b.filled, target: 4),
-                Figure(name: "restart to the first answer", unit: "s", ours: a.start, theirs: b.start, limit: 10),
+                Figure(name: "restart to the first response", unit: "s", ours: a.start, theirs: b.start, limit: 10),
                 Figure(name: "resident memory, restarted", unit: "MiB", ours: a.started, theirs: b.started, target: 4),
-                Figure(name: "most of it during the start", unit: "MiB", ours: a.most, theirs: b.most),
+                Figure(name: "peak memory during the restart", unit: "MiB", ours: a.most, theirs: b.most),
                 Figure(name: "restart after SIGKILL", unit: "s", ours: a.startKilled, theirs: b.startKilled),
                 Figure(name: "put, random keys of these", unit: "1/s", ours: a.puts.rate, theirs: b.puts.rate, isBetterHigh: true),
                 Figure(name: "p99", unit: "us", ours: a.puts.latencies.percentile(0.99), theirs: b.puts.latencies.percentile(0.99)),
@@ -70,7 +70,7 @@ struct LargeStore {
         sleep(15)
         result.started = server.mebibytes("VmRSS")
         result.puts = put(server)
-        // A process that ends in its first minute may have met damage, and is not what is measured here.
+        // A process that dies in its first minute is suspected of store damage on restart, which is not the case measured here.
         sleep(45)
         server.stop(SIGKILL)
         result.startKilled = server.start()
@@ -79,7 +79,7 @@ struct LargeStore {
         return result
     }
 
-    /// The keys a second.
+    /// Fills the store and returns the keys written per second.
     private func fill(_ server: MeasuredServer) -> Double {
         let one = RequestOp(request: .requestPut(PutRequest(key: LargeStore.key, value: LargeStore.value)))
         let template = TxnRequest(success: [RequestOp](repeating: one, count: LargeStore.putsInOne)).encoded()
@@ -106,7 +106,7 @@ struct LargeStore {
             message.write(Int(random.next() % UInt64(keys)), endingAt: place)
         }
         load.run(port: server.port)
-        if load.failed > 0 { fail("\(server.name) refuses to put") }
+        if load.failed > 0 { fail("\(server.name) failed a put") }
         return Outcome(
             rates: [Double(load.completed) / load.seconds], count: load.completed, cpu: server.cpuSeconds - cpu, latencies: load.latencies)
     }

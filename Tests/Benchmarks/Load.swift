@@ -33,14 +33,14 @@ struct Poller {
         polls = connections.map { pollfd(fd: $0.descriptor, events: Int16(POLLIN), revents: 0) }
     }
 
-    /// Waits until there is something to read, and returns the time.
+    /// Waits until a connection is ready, and returns the current time.
     mutating func wait(_ connections: [LoadConnection], milliseconds: Int32? = nil) -> UInt64 {
         for (i, connection) in connections.enumerated() {
             polls[i].events = Int16(POLLIN) | (connection.wantsToWrite ? Int16(POLLOUT) : 0)
         }
-        // Etcd makes a list of a gigabyte before it sends the first byte.
+        // etcd builds a whole gigabyte list before it sends the first byte.
         let count = unsafe poll(&polls, nfds_t(polls.count), milliseconds ?? 120_000)
-        guard count > 0 || milliseconds != nil else { fail("no answer for two minutes") }
+        guard count > 0 || milliseconds != nil else { fail("no response for two minutes") }
         return monotonic()
     }
 
@@ -62,9 +62,9 @@ final class UnaryLoad: LoadOwner {
         var seconds = 2.0
         /// Ends after this many calls instead, whatever the time.
         var calls: Int?
-        /// This many calls begin each second, whether or not others are answered. Each is timed from when it was due.
+        /// An open-loop load: this many calls start per second, regardless of responses. Latency is measured from each scheduled start.
         var offered: Double?
-        /// Looks for answers continuously instead of sleeping until one arrives.
+        /// Busy-polls for responses instead of sleeping until one arrives.
         var polls = false
     }
 
@@ -72,9 +72,9 @@ final class UnaryLoad: LoadOwner {
     private(set) var failed = 0
     private(set) var latencies = Latencies()
     private(set) var seconds = 0.0
-    /// Called after each look at what has come.
+    /// Called after each poll.
     var lookingOn: (() -> Void)?
-    /// Asked when the time is up: whether to go on nevertheless.
+    /// Called once the time is up; returns true to keep the load running.
     var lasts: (() -> Bool)?
     private let shape: Shape
     private let method: LoadMethod
@@ -86,7 +86,7 @@ final class UnaryLoad: LoadOwner {
     private var now: UInt64 = 0
     private var begin: UInt64 = 0
 
-    /// `request` turns the message of a call into that of the nth.
+    /// `request` modifies the message in place for the call with the given number.
     init(
         _ shape: Shape, _ method: LoadMethod, _ message: [UInt8],
         _ request: @escaping (_ number: Int, _ message: inout [UInt8]) -> Void = { _, _ in }
@@ -100,7 +100,7 @@ final class UnaryLoad: LoadOwner {
     @discardableResult
     func run(port: Int) -> Self { run(ports: [port]) }
 
-    /// Connections go to the ports by turns.
+    /// Connections are distributed round robin over the ports.
     @discardableResult
     func run(ports: [Int]) -> Self {
         connections = (0..<shape.connections).map { LoadConnection(port: ports[$0 % ports.count], index: $0, owner: self) }
@@ -121,7 +121,7 @@ final class UnaryLoad: LoadOwner {
         return self
     }
 
-    /// Makes one linearizable read of a key that need not exist. False when nobody listens or the answer is an error.
+    /// Makes one linearizable read of a key that need not exist. Returns false if the connection or the call fails.
     static func isAnswered(port: Int) -> Bool {
         let load = UnaryLoad(Shape(), LoadMethod("/etcdserverpb.KV/Range"), RangeRequest(key: [0x78]).encoded())
         guard let connection = LoadConnection(trying: port, index: 0, owner: load) else { return false }

@@ -1,13 +1,13 @@
-// The load generator's end of one connection: only as much HTTP/2 and gRPC as it needs. A general client would cost as much as the
-// server under test, and hide it. After the first request every field is in the peer's dynamic table, so heads are a few bytes. Of
-// answers only frame headers, lengths and the presence of a message are read.
+// The load generator's end of one connection, with only as much HTTP/2 and gRPC as it needs. A general client would use as much CPU as the
+// server under test and distort the result. After the first request every field is in the peer's dynamic table, so heads are a few bytes.
+// Responses are parsed only for frame headers, lengths and the presence of a message.
 //
-// An answer without a message is a failure, because gRPC reports errors with trailers only.
+// A response without a message is a failure, because gRPC reports errors with trailers only.
 
 import Glibc
 import Primitives
 
-/// What a load does with its answers.
+/// Receives the responses of a load's connections.
 protocol LoadOwner: AnyObject {
     /// A message on a stream that was opened with `keepsMessages`.
     func message(_ connection: LoadConnection, _ stream: Int32, _ message: UnsafeRawBufferPointer)
@@ -15,8 +15,7 @@ protocol LoadOwner: AnyObject {
     func ended(_ connection: LoadConnection, _ stream: Int32, ok: Bool, latency: UInt64)
 }
 
-/// A method, with the head of its requests once a connection's table holds every field. From then on it is always the same few
-/// bytes.
+/// The gRPC method that a load calls.
 struct LoadMethod {
     let path: String
     init(_ path: String) { self.path = path }
@@ -35,7 +34,7 @@ struct LoadMethod {
     }
 
     private static let inputSize = 1 << 18
-    /// The peer can send a thousand times as much on a stream before it needs more.
+    /// A stream's window is replenished after this many bytes, a thousandth of the window.
     private static let windowKept = 1 << 20
 
     let descriptor: Int32
@@ -54,7 +53,7 @@ struct LoadMethod {
     private var table: [String] = []
     private var head: [UInt8] = []
     private var headPath = ""
-    /// Why the connection cannot go on.
+    /// Why the connection failed; nil while it works.
     private(set) var broken: String?
     let port: Int
 
@@ -64,7 +63,7 @@ struct LoadMethod {
         self.init(descriptor, port, index, owner, streams)
     }
 
-    /// Nil when nobody listens.
+    /// Nil if the connection is refused.
     convenience init?(trying port: Int, index: Int, owner: any LoadOwner) {
         guard let descriptor = LoadConnection.connect(port) else { return nil }
         self.init(descriptor, port, index, owner, 1)
@@ -118,14 +117,14 @@ struct LoadMethod {
 
     func started(_ id: Int32) -> UInt64 { streams[place(id)].started }
 
-    /// Writes what has gathered.
+    /// Writes the buffered output.
     func flush() {
         var sent = 0
         while sent < output.count {
             let count = unsafe output.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress! + sent, output.count - sent) }
             if count <= 0 {
                 if count < 0 && errno == EINTR { continue }
-                // The socket is full: the rest goes with the next flush; `wantsToWrite` says so.
+                // The socket is full. The remainder is sent by the next flush; see `wantsToWrite`.
                 break
             }
             sent += count
@@ -135,7 +134,7 @@ struct LoadMethod {
 
     var wantsToWrite: Bool { !output.isEmpty }
 
-    /// Reads what is there and tells the owner.
+    /// Reads the available frames and notifies the owner.
     func read(now: UInt64) {
         let count = unsafe Glibc.read(descriptor, input + filled, LoadConnection.inputSize - filled)
         guard count > 0 else {
@@ -253,7 +252,7 @@ struct LoadMethod {
         field("te", name: 0, "trailers")
         field("user-agent", name: 58, "covey-bench")
         setLength(at: start)
-        // A head that adds to the table moves the places of what is there.
+        // A head that adds to the dynamic table shifts the indices, so it cannot be reused.
         head = table.count == known ? Array(output[(start + 9)...]) : []
         headPath = method.path
     }

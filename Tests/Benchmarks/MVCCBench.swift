@@ -197,7 +197,7 @@ private final class CountingSink: WatchSink {
     }
 }
 
-/// Stores batches as they come and finds a revision by its number, because each transaction here makes exactly one.
+/// An in-memory store that appends batches and finds a revision by its number. This works because each transaction here makes one change.
 final class FlatStore: OrderedStore {
     private var batches: [StoreBatch] = []
     /// The batch and operation of each revision; -1 when it was deleted or never written.

@@ -1,5 +1,5 @@
-// One request deletes half a million keys, and another one compacts them, while a client reads one key after the other. Whatever holds up
-// the member's thread holds up these reads.
+// One request deletes half a million keys and another compacts them, while a client reads in a loop. Anything that blocks the member's
+// event loop shows up in the latency of these reads.
 
 import Linux
 import Primitives
@@ -11,7 +11,7 @@ struct ManyDeleted {
     private let report: Report
 
     private static let keys = 500_000
-    /// So many fit into one frame.
+    /// The number of puts per transaction, chosen to fit into one HTTP/2 frame.
     private static let putsInOne = 40
     private static let (first, end) = (Array("/registry/pods/".utf8), Array("/registry/pods0".utf8))
     private static let serializable = RangeRequest(key: Array("bench/hot".utf8), serializable: true).encoded()
@@ -31,13 +31,13 @@ struct ManyDeleted {
             let delete = DeleteRangeRequest(key: ManyDeleted.first, rangeEnd: ManyDeleted.end).encoded()
             let deleted = beside(server, LoadMethod("/etcdserverpb.KV/DeleteRange"), delete, seconds: 0.2)
             let compact = CompactionRequest(revision: Int64(ManyDeleted.keys / ManyDeleted.putsInOne) + 2).encoded()
-            // It is answered at once, and goes on for some seconds.
+            // The response comes immediately, and the compaction continues for a few seconds.
             let compacted = beside(server, LoadMethod("/etcdserverpb.KV/Compact"), compact, seconds: 5)
             let added = zip(server.turns, turns).map { (bound: $0.bound, count: $0.count - $1.count) }
             if let all = added.last?.count, let longest = added.first(where: { $0.count == all }) {
                 report.note(
-                    "of \(all) turns while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms; "
-                        + "the machine's host took \(QuietMachine.stolenMilliseconds - stolen) ms from its processors meanwhile")
+                    "of \(all) loop iterations while keys were deleted and compacted, none was over \(fixed(longest.bound * 1000, 0)) ms; "
+                        + "CPU steal time was \(QuietMachine.stolenMilliseconds - stolen) ms")
             }
             server.startEmpty()
             return (deleted, compacted)
@@ -63,10 +63,10 @@ struct ManyDeleted {
             message = TxnRequest(success: puts).encoded()
         }
         load.run(port: server.port)
-        if load.failed > 0 { fail("\(server.name) refuses to put") }
+        if load.failed > 0 { fail("\(server.name) failed a put") }
     }
 
-    /// Sends one request and reads meanwhile, for so long at least. Returns how long the request and the longest of the reads took, in
+    /// Sends one request and reads concurrently, for at least `seconds`. Returns the latency of the request and of the slowest read, in
     /// milliseconds.
     private func beside(
         _ server: MeasuredServer, _ method: LoadMethod, _ message: [UInt8], seconds: Double
@@ -87,10 +87,10 @@ struct ManyDeleted {
         one.join()
         if hasFailed.withLock({ $0 }) {
             if server === servers.first { fail("\(server.name) refuses \(method.path)") }
-            // On a slow machine etcd's own time limit is over before the keys are gone.
-            report.note("\(server.name) answered \(method.path) with an error; its figures are those up to then")
+            // On a slow machine, etcd's own request timeout expires before the keys are deleted.
+            report.note("\(server.name) failed \(method.path); its figures cover the time until the error")
         }
-        if reads.failed > 0 { fail("\(server.name) refuses to read") }
+        if reads.failed > 0 { fail("\(server.name) failed a read") }
         var latencies = reads.latencies
         return (took.withLock { $0 }, latencies.percentile(1) / 1000)
     }

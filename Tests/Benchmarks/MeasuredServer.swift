@@ -6,7 +6,7 @@ import Linux
 import Primitives
 import TestSupport
 
-/// Ends the run and leaves no measured process behind.
+/// Aborts the run and kills all processes under test.
 func fail(_ reason: String) -> Never {
     print("covey-bench: \(reason)")
     fflush(nil)
@@ -14,7 +14,7 @@ func fail(_ reason: String) -> Never {
     exit(1)
 }
 
-/// A child process. Its standard input is a pipe from us, so that it notices when we are gone.
+/// A child process. Its standard input is a pipe from this process, so it can detect when this process exits.
 final class MeasuredProcess {
     static let running = Mutex<[pid_t]>([])
 
@@ -89,7 +89,7 @@ final class MeasuredProcess {
     }
 }
 
-/// What /proc says.
+/// Reads up to 64 KiB of a file, typically in /proc.
 func contents(_ path: String) -> String {
     let descriptor = unsafe open(path, O_RDONLY)
     guard descriptor >= 0 else { return "" }
@@ -112,7 +112,7 @@ final class MeasuredServer {
     private let cluster: String?
     private var process: MeasuredProcess?
 
-    /// Takes two ports, and a third if it is to serve TLS as well: `tls` adds the flags that name the certificate.
+    /// Uses two consecutive ports, and a third for TLS if `tls` has the certificate flags.
     init(
         name: String, program: String, extra: [String], port: Int, folder: String, tls: [String]? = nil, member: String = "n1",
         cluster: String? = nil
@@ -127,7 +127,7 @@ final class MeasuredServer {
         tlsPort = tls == nil ? nil : port + 2
     }
 
-    /// Starts the process. Returns the seconds until it has answered a linearizable read.
+    /// Starts the process. Returns the seconds until it has served a linearizable read.
     @discardableResult
     func start() -> Double {
         let begin = monotonic()
@@ -154,7 +154,7 @@ final class MeasuredServer {
         guard let process else { return }
         while !UnaryLoad.isAnswered(port: port) {
             if process.hasEnded { fail("\(name) ended instead of serving port \(port)") }
-            if monotonic() - begin > 600_000_000_000 { fail("\(name) does not answer") }
+            if monotonic() - begin > 600_000_000_000 { fail("\(name) does not respond") }
             usleep(1_000)
         }
         if process.hasEnded { fail("\(name) ended; port \(port + 1) may be in use, --port chooses others") }
@@ -167,14 +167,14 @@ final class MeasuredServer {
 
     func removeData() { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
 
-    /// Starts without the earlier data. Earlier cases wrote as much as they could, which is more for the faster server.
+    /// Restarts with an empty data directory. Earlier cases wrote as much as they could, which would penalize the faster server.
     func startEmpty() {
         stop()
         removeData()
         start()
     }
 
-    /// How many turns of the member's thread took at most so many seconds. Empty for etcd.
+    /// The cumulative histogram of the member's loop iteration times, in seconds. Empty for etcd.
     var turns: [(bound: Double, count: Int)] {
         let page = Subprocess.run("/usr/bin/curl", ["-sS", "--noproxy", "*", "http://127.0.0.1:\(port)/metrics"])
         if page.status != 0 { fail("\(name) has no metrics: \(page.output)") }

@@ -1,5 +1,5 @@
-// Measures what ten thousand new TLS connections within ten seconds mean for a client that is there already, whose puts go on at a
-// steady rate. When a server can make fewer, the connections take longer, and so do the measured puts.
+// Measures how ten thousand new TLS connections within ten seconds affect an existing client that puts at a steady rate. If a server cannot
+// accept them that fast, the connection phase and the measured puts last longer.
 
 import Linux
 import Primitives
@@ -29,7 +29,7 @@ struct NewcomerBench {
             var results = [NewcomerLoad.Result(), NewcomerLoad.Result()]
             for _ in 0..<options.rounds {
                 for (i, server) in servers.enumerated() {
-                    // Connections that end cost time and give back memory, so each round has a new process.
+                    // Closing connections costs time and frees memory, so each round uses a new process.
                     server.stop()
                     server.start()
                     NewcomerLoad(puts: [server.port], tls: server.port + 2, certificates, quietSeconds: options.seconds)
@@ -44,7 +44,7 @@ struct NewcomerBench {
     }
 }
 
-/// One server's, or one cluster's, ten thousand.
+/// Ten thousand new connections to one server or cluster, beside a steady load of puts.
 struct NewcomerLoad {
     struct Result {
         var rates: [Double] = []
@@ -56,7 +56,7 @@ struct NewcomerLoad {
         var memory = 0.0
         var served = 0
         var unserved = 0
-        /// Why the first of those was not served.
+        /// The first connection failure.
         var failure: String?
     }
 
@@ -69,7 +69,7 @@ struct NewcomerLoad {
     private let certificates: BenchCertificates
     private let quietSeconds: Double
 
-    /// `puts`: the ports for puts, without TLS. `tls`: the port for the newcomers.
+    /// `puts`: the cleartext ports for puts. `tls`: the port for the new connections.
     init(puts ports: [Int], tls: Int, _ certificates: BenchCertificates, quietSeconds: Double) {
         self.ports = ports
         self.tls = tls
@@ -105,10 +105,10 @@ struct NewcomerLoad {
         return load.latencies
     }
 
-    /// `results`: Covey's and the other's.
+    /// `results`: Covey's, then etcd's.
     static func figures(_ results: inout [Result], _ report: Report) -> [Figure] {
         if let reason = results[0].failure { fail("covey: \(results[0].unserved) new connections failed: \(reason)") }
-        // That the other one loses its leader under this load is a result.
+        // If etcd loses its leader under this load, that is a result and not an error.
         if let reason = results[1].failure { report.note("etcd did not serve \(results[1].unserved) new connections: \(reason)") }
         func figure(_ name: String, _ unit: String, limit: Double? = nil, _ value: (inout Result) -> Double) -> Figure {
             Figure(name: name, unit: unit, ours: value(&results[0]), theirs: value(&results[1]), limit: limit)
@@ -117,13 +117,13 @@ struct NewcomerLoad {
             Figure(
                 name: "connections made and served", unit: "1/s", ours: results[0].rates.max() ?? 0, theirs: results[1].rates.max() ?? 0,
                 isBetterHigh: true),
-            figure("first packet to first answer, p50", "us") { $0.latencies.percentile(0.5) },
-            figure("first packet to first answer, p99", "us") { $0.latencies.percentile(0.99) },
-            figure("p99 of puts without them", "us") { $0.quietPuts.percentile(0.99) },
+            figure("first packet to first response, p50", "us") { $0.latencies.percentile(0.5) },
+            figure("first packet to first response, p99", "us") { $0.latencies.percentile(0.99) },
+            figure("p99 of puts without new connections", "us") { $0.quietPuts.percentile(0.99) },
             figure("p99 of puts meanwhile", "us", limit: 50_000) { $0.puts.percentile(0.99) },
             figure("puts that failed", "", limit: 0) { Double($0.failedPuts) },
             figure("server CPU per 1,000", "s") { $0.cpu * 1000 / Double(max(1, $0.served)) },
-            figure("memory for each", "KiB") { $0.memory * 1024 / Double(count) },
+            figure("memory per connection", "KiB") { $0.memory * 1024 / Double(count) },
         ]
     }
 }

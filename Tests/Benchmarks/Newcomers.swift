@@ -1,9 +1,8 @@
-// Clients that connect for the first time, so many a second, as after a server's restart: a full TLS handshake, HTTP/2, one small
-// request, and then they stay. They are this project's own client connections, on a thread of their own.
+// Simulates a reconnect storm, as after a server restart: clients connect at a fixed rate, complete a full TLS handshake, make one small
+// HTTP/2 request, and stay connected. They use Covey's own client connections, on a separate thread.
 //
-// In reality these clients have processors of their own. To take as little as possible from the server, and from the puts that are
-// timed meanwhile, their thread runs when others leave the processor free. When they cannot be served as fast as they should come, they
-// come more slowly: one thread that has thousands of handshakes under way completes none of them in time.
+// Real clients have their own CPUs, so this thread runs at idle priority to take as little as possible from the server and the timed puts.
+// If the server cannot keep up, the rate drops: one thread with thousands of handshakes in progress would complete none in time.
 
 import GRPC
 import Linux
@@ -16,11 +15,11 @@ import Transport
 final class Newcomers: @unchecked Sendable {
     struct Outcome: Sendable {
         var served = 0
-        /// From the start of the first one to the last answer.
+        /// The time from the first connection attempt to the last response.
         var seconds = 0.0
-        /// From the first packet of a connection to its answer.
+        /// The time from a connection's first packet to its response.
         var latencies = Latencies()
-        /// Why the first of the others was not served.
+        /// The first connection failure.
         var failure: String?
     }
 
@@ -31,7 +30,7 @@ final class Newcomers: @unchecked Sendable {
     private let address: SocketAddress
     private let tls: TLSContext
     private let count: Int
-    /// The nanoseconds between two of them.
+    /// The nanoseconds between two connection attempts.
     private let interval: Double
     private let request = framed(RangeRequest(key: Array("bench/hot".utf8)).encoded())
     private var start: UInt64 = 0
@@ -41,7 +40,7 @@ final class Newcomers: @unchecked Sendable {
     private let finished = Mutex<Outcome?>(nil)
     private var thread: BackgroundThread?
 
-    /// They come at once. The last one begins after `seconds`.
+    /// Starts connecting immediately. The last connection starts after `seconds`.
     init(_ count: Int, within seconds: Double, port: Int, _ tls: TLSContext) {
         do {
             loop = try EventLoop()
@@ -60,10 +59,10 @@ final class Newcomers: @unchecked Sendable {
         }
     }
 
-    /// Nil until each of them was served, or will never be.
+    /// Nil until every client has been served or has failed.
     var outcome: Outcome? { finished.withLock { $0 } }
 
-    /// Closes their connections.
+    /// Closes all connections.
     func leave() {
         loop.post { [self] in
             dialler.closeAll(GRPCStatus(.cancelled, "the measurement is over"))

@@ -86,7 +86,7 @@ final class PrintedWatch {
     }
 
     private func load(_ message: [UInt8], _ calls: Int) -> Double {
-        // The load is small enough that an etcd with a busy disk still answers each request in time.
+        // The load is small enough that etcd responds to each request in time even with a busy disk.
         let load = UnaryLoad(.init(connections: min(16, calls), streams: 8, calls: calls), LoadMethod("/etcdserverpb.KV/Txn"), message)
         load.run(port: server.port)
         if load.failed > 0 { fail("\(load.failed) transactions on port \(server.port) failed") }

@@ -1,11 +1,11 @@
 // covey-bench: measures the speed of the whole server, as a ratio to a real etcd in the same run, and of its parts.
 //
 //     covey-bench                  every case, and a table of ratios
-//     covey-bench put range        the cases whose names begin so
+//     covey-bench put range        the cases with these name prefixes
 //     covey-bench mvcc             one part: also state, storage
 //
-// When a measurement needs a server of our own, the program starts itself as a child process (`serve-echo`), so that the server's
-// CPU time can be separated from the load's.
+// For the echo cases, covey-bench starts itself as a child process (`serve-echo`), so that the server's CPU time can be separated from the
+// load generator's.
 
 @main enum Program {
     static func main() {

@@ -1,23 +1,23 @@
-// Waits until what was measured before is over. After large lists etcd collects its garbage for seconds, on all processors, and the disk
-// is still busy with what was written or removed. A percentile that is taken meanwhile is that of the neighbour.
+// Waits until the after-effects of the previous measurement are over. After large lists etcd collects garbage for seconds on all CPUs, and
+// the disk is still busy with earlier writes and deletions. Percentiles measured meanwhile would reflect that load.
 //
-// A virtual machine has one more neighbour. Gigabytes that were freed are given back to its host, in a pass every two seconds for half a
-// minute. If the host counts that work against the machine's share, it stops all processors for 33 ms at a time, but only while they are
-// busy. So this is looked for with busy processors.
+// A virtual machine has another source of noise. Freed memory is returned to the hypervisor, in a pass every two seconds for half a minute.
+// If the hypervisor charges that work to the machine's CPU quota, it stops all CPUs for 33 ms at a time, but only while they are busy. So
+// steal time is checked with all CPUs spinning.
 
 import Glibc
 import Linux
 
 enum QuietMachine {
     private static let lookMicroseconds: UInt32 = 500_000
-    /// Of all processors together, in hundredths of a second for each look.
+    /// The busy time of all CPUs per poll that still counts as idle, in hundredths of a second.
     private static let busyTicksMax = 4
     private static let quietLooks = 2
     private static let looksMax = 60
 
-    /// Longer than the time between two of those passes.
+    /// Longer than the interval between two passes that return memory to the hypervisor.
     private static let busyNanoseconds: UInt64 = 2_500_000_000
-    /// Less than one such stop of two processors.
+    /// Less than one 33 ms stop of two CPUs.
     private static let stolenMillisecondsMax = 40
     private static let busyLooksMax = 16
 
@@ -26,7 +26,7 @@ enum QuietMachine {
         if !becomesIdle() { report.note("the machine did not become quiet before one of the measurements") }
         guard stolenMilliseconds > 0 else { return }
         let isLeftAlone = (0..<busyLooksMax).contains { _ in stolenWhileBusy() <= stolenMillisecondsMax }
-        if !isLeftAlone { report.note("the machine's host kept stopping its processors before one of the measurements") }
+        if !isLeftAlone { report.note("CPU steal time stayed high before one of the measurements") }
     }
 
     private static func becomesIdle() -> Bool {
@@ -49,10 +49,10 @@ enum QuietMachine {
         return stolenMilliseconds - before
     }
 
-    /// How long the host of a virtual machine has kept its processors from running, all together. Nobody in it can be quicker than that.
+    /// The total steal time: how long the hypervisor has kept this machine's CPUs from running. It delays every process.
     static var stolenMilliseconds: Int { 10 * ticks[7] }
 
-    /// Everything but idleness: also waits for the disk, and what the host took.
+    /// All CPU time except idle, including I/O wait and steal time.
     private static var busyTicks: Int {
         let ticks = ticks
         return ticks.reduce(0, +) - ticks[3]

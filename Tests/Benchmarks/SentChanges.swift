@@ -1,5 +1,5 @@
-// Measures what it costs a member to have each of its changes backed up. As on a real host, another process writes them, sealed,
-// into a folder.
+// Measures the cost to a member of continuous backup. As on a real host, a separate process encrypts the changes and writes them to a
+// directory.
 
 import Backup
 import BackupModel
@@ -11,9 +11,9 @@ import Primitives
 import Protobuf
 
 enum SentChanges {
-    /// `covey-bench send-changes PORT FOLDER`: until it is ended. It prints again and again up to which revision all is sent.
+    /// `covey-bench send-changes PORT DIRECTORY`: runs until it is killed, and periodically prints the last revision that is backed up.
     static func run(_ arguments: [String]) {
-        guard arguments.count == 2 else { fail("send-changes: want a port and a folder") }
+        guard arguments.count == 2 else { fail("send-changes: expected a port and a directory") }
         let (endpoint, folder) = ("127.0.0.1:\(arguments[0])", arguments[1])
         Task {
             do {
@@ -40,30 +40,29 @@ enum SentChanges {
         while true { pause() }
     }
 
-    /// Puts without and with somebody who sends them, by turns; the sender's processor time as well.
+    /// The results of puts with and without a backup sender, measured alternately, and the sender's CPU time.
     struct Result {
         var plain = Outcome()
         var sent = Outcome()
         var sender = 0.0
 
-        /// The percentage of puts that is lost.
+        /// The percentage of put throughput lost to the backup.
         var loss: Double { 100 * (1 - sent.rate / plain.rate) }
         var senderPer100k: Double { sent.count == 0 ? 0 : sender * 100_000 / Double(sent.count) }
     }
 
-    /// The load again, with a sender beside it. Returns when the last change is sent.
+    /// Runs the load with a backup sender beside it. Returns when the last change is backed up.
     static func measure(_ server: MeasuredServer, into folder: String, _ load: () -> Outcome) -> (outcome: Outcome, sender: Double) {
         guard unsafe mkdir(folder, 0o700) == 0 || errno == EEXIST else { fail("mkdir \(folder): errno \(errno)") }
-        // The real unit gets a hundredth of a member's processor time while both want it (CPUWeight). Without control groups, the idle
-        // policy is nearest to that.
+        // Under contention the real unit gets a hundredth of a member's CPU time (CPUWeight). Without cgroups, SCHED_IDLE comes closest.
         let words = ["-i", "0", CommandLine.arguments[0], "send-changes", "\(server.port)", folder]
         let sender = MeasuredProcess("/usr/bin/chrt", words)
-        // The sender has begun to follow.
+        // The first line of output shows that the sender is running.
         guard let begin = Int64(sender.readLine()) else { fail("the sender of changes ended") }
         let outcome = load()
         let started = monotonic()
         while (Int64(sender.readLine()) ?? 0) < begin + Int64(outcome.count) {
-            if monotonic() - started > 60_000_000_000 { fail("changes are not sent a minute after the last") }
+            if monotonic() - started > 60_000_000_000 { fail("changes are still not backed up a minute after the last put") }
         }
         let used = sender.cpuSeconds
         sender.stop()

@@ -1,6 +1,6 @@
-// Compares the whole server with a real etcd. Both run at once, and each case is measured in turns (ours, theirs, ours, theirs), so
-// that other load on the machine affects both. Throughput is that of the best round; CPU time is the server process's own, over all
-// rounds; percentiles cover all rounds. On a shared machine, trust the CPU time.
+// Compares the whole server with a real etcd. Both run at the same time, and each case alternates between them, so that other load on the
+// machine affects both. Throughput is that of the best round; CPU time is the server process's own, over all rounds; percentiles cover all
+// rounds. On a shared machine, trust the CPU time.
 
 import Glibc
 import Linux
@@ -12,22 +12,22 @@ struct BenchOptions {
     var seconds = 2.0
     var keys = 1_000_000
     var keysInLargeStore = 10_000_000
-    /// Below those the kernel gives to whoever asks for any.
+    /// Below the kernel's ephemeral port range.
     var port = 23_100
     var covey = RealTools.root + "/.build/release/covey"
     var etcd = RealTools.etcd35.map { $0 + "/etcd" }
     var write: String?
-    /// Starts and compares nothing: sends this many calls to a running server.
+    /// Only generate load, against a server that is already running.
     var attached = false
     var calls: Int?
     var cases: [String] = []
 
     static let usage = """
-        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey PROGRAM] [--etcd PROGRAM] [--write FILE] [CASE...]
+        usage: covey-bench [--rounds N] [--seconds N] [--keys N] [--port N] [--covey BINARY] [--etcd BINARY] [--write FILE] [CASE...]
                covey-bench --attach PORT [--calls N] ... CASE: only the load, for a server under a profiler
-               covey-bench mvcc [KEYS] | state [ENTRIES] | storage [FOLDER]
+               covey-bench mvcc [KEYS] | state [ENTRIES] | storage [DIRECTORY]
         A case is one of: \(BenchCase.allCases.map(\.rawValue).joined(separator: " "))
-        or the beginning of several ("put", "range"); none means all but \(BenchCase.largeStore.rawValue), which takes a quarter of
+        or a prefix of several ("put", "range"); none means all but \(BenchCase.largeStore.rawValue), which takes a quarter of
         an hour. --write puts the table into FILE, between the lines
         <!-- bench:begin --> and <!-- bench:end -->. Ports N to N + 33 must be free.
         """
@@ -69,7 +69,7 @@ struct BenchOptions {
     }
 
     func wants(_ one: BenchCase) -> Bool {
-        // Under a profiler one case is one case.
+        // With --attach, case names must match exactly, so that a profile covers one case.
         attached
             ? cases.contains(one.rawValue)
             : cases.isEmpty ? !BenchCase.onlyByName.contains(one) : cases.contains { one.isMeant(by: $0) }
@@ -79,13 +79,13 @@ struct BenchOptions {
 /// The cases, in the order in which they run.
 enum BenchCase: String, CaseIterable {
     case echo, echoTLS = "echo-tls", idle
-    case put, putSent = "put-sent", putOne = "put-one", range, rangeSerializable = "range-serializable", rangeOne = "range-one"
-    case range1000 = "range-1000", lists, deleted, txn, watch, watchPrint = "watch-print"
-    case watchCrowd = "watch-crowd", keepAlive = "keepalive", putRandom = "put-random", million
-    case newcomers, newcomersCertified = "newcomers-certified"
+    case put, putSent = "put-backup", putOne = "put-one", range, rangeSerializable = "range-serializable", rangeOne = "range-one"
+    case range1000 = "range-1000", lists, deleted = "mass-delete", txn, watch, watchPrint = "watch-print"
+    case watchCrowd = "watch-scale", keepAlive = "keepalive", putRandom = "put-random", million
+    case newcomers = "connect", newcomersCertified = "connect-mtls"
     case largeStore = "large-store"
-    case clusterPut = "cluster-put", clusterRead = "cluster-read", clusterOffered = "cluster-offered"
-    case clusterNewcomers = "cluster-newcomers", clusterRecover = "cluster-recover"
+    case clusterPut = "cluster-put", clusterRead = "cluster-read", clusterOffered = "cluster-fixed-rate"
+    case clusterNewcomers = "cluster-connect", clusterRecover = "cluster-recover"
 
     static let onlyByName: [BenchCase] = [.largeStore]
     static let ofTheNetwork: [BenchCase] = [.echo, .echoTLS]
@@ -93,7 +93,7 @@ enum BenchCase: String, CaseIterable {
     static let ofClusters: [BenchCase] = [.clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover]
     static let ofOneMember = allCases.filter { !(ofTheNetwork + ofNewcomers + ofClusters).contains($0) }
 
-    /// Whether `name` is the name of this case, or the beginning of it.
+    /// Whether `name` is the name of this case, or a prefix of it.
     func isMeant(by name: String) -> Bool { rawValue == name || rawValue.hasPrefix(name + "-") }
 }
 
@@ -115,8 +115,8 @@ enum ServerBench {
         }
         // For ten thousand connections. The servers inherit it.
         DescriptorLimit.raise()
-        // Clients of etcd are mostly written in Go and begin with X25519, as OpenSSL does by itself. A machine's own settings may put a key
-        // exchange in front that takes ten times as long, and then that is what is measured.
+        // Most etcd clients are written in Go and offer X25519 first, as OpenSSL does by default. The machine's OpenSSL configuration may
+        // prefer a key exchange that is ten times slower, which would dominate the measurement.
         unsafe setenv("OPENSSL_CONF", "/dev/null", 0)
         let report = Report(etcd: "etcd " + version)
         let folder = temporaryFolder()
@@ -144,7 +144,7 @@ enum ServerBench {
         if let file = options.write { write(report.markdown((["covey-bench"] + arguments).joined(separator: " ")), into: file) }
     }
 
-    /// From "etcd Version: 3.5.1". Nil when it is no such program.
+    /// Parses "etcd Version: 3.5.1". Nil if the path is not an etcd binary.
     private static func version(of etcd: String) -> String? {
         guard unsafe access(etcd, X_OK) == 0 else { return nil }
         let lines = Subprocess.run(etcd, ["--version"]).output.split(separator: "\n")

@@ -11,7 +11,7 @@ final class ServerCases {
     /// Nil when only the load on Covey is measured.
     private let etcd: MeasuredServer?
     private let report: Report
-    /// A folder for the files of the load.
+    /// A directory for the load generator's files.
     private let folder: String
     private let value = [UInt8](repeating: 0x78, count: 256)
     private var random = SeededRandom(seed: 1)
@@ -35,9 +35,9 @@ final class ServerCases {
 
     private func run(_ one: BenchCase) {
         switch one {
-        case .echo, .echoTLS: break  // without a server of ours
-        case .newcomers, .newcomersCertified: break  // with servers that have certificates
-        case .clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover: break  // with three of them
+        case .echo, .echoTLS: break  // run by EchoBench
+        case .newcomers, .newcomersCertified: break  // run by NewcomerBench
+        case .clusterPut, .clusterRead, .clusterOffered, .clusterNewcomers, .clusterRecover: break  // run by ClusterBench
         case .idle: idle()
         case .put: unary("put, one key, 256 bytes", "Put", hotPut, targets: (5, 3, 7))
         case .putSent: putSent()
@@ -81,7 +81,7 @@ final class ServerCases {
     private var hotPut: [UInt8] { PutRequest(key: hot, value: value).encoded() }
     private var hotRange: [UInt8] { RangeRequest(key: hot).encoded() }
 
-    /// The message, once the key it reads is there.
+    /// Puts the key that `message` reads, and returns `message`.
     private func stored(_ message: [UInt8]) -> [UInt8] {
         put([hotPut])
         return message
@@ -93,11 +93,11 @@ final class ServerCases {
                 $1 = messages[$0]
             }
             load.run(port: server.port)
-            if load.failed > 0 { fail("\(server.name) refuses to put") }
+            if load.failed > 0 { fail("\(server.name) failed a put") }
         }
     }
 
-    /// A put of a key of 32 bytes; the place of the key's last digits.
+    /// Returns a put with a 32-byte key, and the offset at which the key ends.
     private func putTemplate() -> (message: [UInt8], place: Int) {
         let key = Array("/registry/pods/default/000000000".utf8)
         let message = PutRequest(key: key, value: value).encoded()
@@ -105,7 +105,7 @@ final class ServerCases {
         return (message, 2 + key.count)
     }
 
-    /// Compare and put, compare and read, by turns.
+    /// Alternates between compare-and-put and compare-and-read.
     private func txn(_ i: Int) -> [UInt8] {
         let key = Array("bench/txn/\(i % 64)".utf8)
         var request = TxnRequest()
@@ -128,7 +128,7 @@ final class ServerCases {
                 Figure(
                     name: "resident memory", unit: "MiB", ours: covey.mebibytes("VmRSS"), theirs: etcd.mebibytes("VmRSS"), limit: 20),
                 Figure(
-                    name: "most of it since the start", unit: "MiB", ours: covey.mebibytes("VmHWM"), theirs: etcd.mebibytes("VmHWM"),
+                    name: "peak resident memory", unit: "MiB", ours: covey.mebibytes("VmHWM"), theirs: etcd.mebibytes("VmHWM"),
                     limit: 30),
             ])
     }
@@ -136,8 +136,7 @@ final class ServerCases {
     private func rangeOfThousand() {
         put((0..<1000).map { PutRequest(key: Array("bench/many/\(1000 + $0)".utf8), value: value).encoded() })
         let many = RangeRequest(key: Array("bench/many/".utf8), rangeEnd: Array("bench/many0".utf8)).encoded()
-        // This uses h2load, because our own load spends most of its time reading answers of 300 KB, which would dominate the
-        // result.
+        // This uses h2load, because our own generator would spend most of its time reading 300 KB responses and dominate the result.
         compare("range of 1,000 keys, h2load (4 connections x 4)", targets: (5, nil, nil)) { server in
             H2Load(connections: 4, streams: 4, seconds: options.seconds, folder: folder)
                 .run("http://127.0.0.1:\(server.port)/etcdserverpb.KV/Range", many, timesCalls: true)
@@ -192,7 +191,7 @@ final class ServerCases {
     /// Measures the cost of sending every change to a backup.
     private func putSent() {
         guard let etcd else { return }
-        // Values that are no easy prey for compression.
+        // Random values, so that they do not compress trivially.
         let digits = Array("0123456789abcdef".utf8)
         let messages = (0..<4096).map { _ in
             PutRequest(key: hot, value: (0..<value.count).map { _ in digits[Int(random.next() & 15)] }).encoded()
@@ -200,7 +199,7 @@ final class ServerCases {
         let load = { (server: MeasuredServer) -> Outcome in
             let load = UnaryLoad(.init(seconds: self.options.seconds), Self.method("Put"), messages[0]) { $1 = messages[$0 & 4095] }
             load.run(port: server.port)
-            if load.failed > 0 { fail("\(server.name) refuses to put") }
+            if load.failed > 0 { fail("\(server.name) failed a put") }
             return Outcome(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
         }
         var results = [SentChanges.Result(), SentChanges.Result()]
@@ -222,15 +221,15 @@ final class ServerCases {
             "put, 256 bytes, every change sent to a backup (16 connections x 64)",
             [
                 Figure(name: "throughput", unit: "1/s", ours: ours.sent.rate, theirs: theirs.sent.rate, isBetterHigh: true),
-                Figure(name: "less than without", unit: "%", ours: ours.loss, theirs: theirs.loss, limit: 5),
+                Figure(name: "throughput lost to the backup", unit: "%", ours: ours.loss, theirs: theirs.loss, limit: 5),
                 Figure(name: "server CPU per 100,000", unit: "s", ours: ours.sent.cpuPer100k, theirs: theirs.sent.cpuPer100k),
-                Figure(name: "the same without", unit: "s", ours: ours.plain.cpuPer100k, theirs: theirs.plain.cpuPer100k),
+                Figure(name: "server CPU per 100,000, no backup", unit: "s", ours: ours.plain.cpuPer100k, theirs: theirs.plain.cpuPer100k),
                 Figure(name: "sender's CPU per 100,000", unit: "s", ours: ours.senderPer100k, theirs: theirs.senderPer100k),
             ])
     }
 
-    /// One put at a time, compared with what the disk alone takes for it. A client that sleeps until its answer comes pays for
-    /// waking up, as the server does for the request. A client that polls shows the time without its own part.
+    /// One put at a time, compared with a bare write and fdatasync. A client that sleeps until its response arrives pays for waking up, as
+    /// the server does for the request. A polling client excludes its own wake-up time.
     private func putOne() {
         let disks = BareDisk.Kind.allCases.map { BareDisk("\(folder)/bare-\($0)", $0) }
         for polls in [false, true] { putOne(disks, polls: polls) }
@@ -247,7 +246,7 @@ final class ServerCases {
             load.run(port: server.port)
             return Outcome(rates: [Double(load.completed) / load.seconds], count: load.completed, latencies: load.latencies)
         }
-        // The speed of the disk changes from one second to the next, so the turns are short.
+        // Disk speed varies from second to second, so the measurements alternate quickly.
         for _ in 0..<(options.rounds * 10) {
             for i in disks.indices { disks[i].measure(seconds: options.seconds / 20, into: &bare[i]) }
             ours.merge(measured(covey, load))
@@ -255,7 +254,7 @@ final class ServerCases {
             if let etcd { theirs.merge(measured(etcd, load)) }
         }
         var lines = figures(&ours, &theirs, (nil, nil, nil))
-        for (i, name) in ["the file grows", "blocks are there"].enumerated() {
+        for (i, name) in ["growing file", "preallocated file"].enumerated() {
             let alone = bare[i].percentile(0.5)
             lines.append(
                 Figure(
@@ -289,7 +288,7 @@ final class ServerCases {
             ])
     }
 
-    /// Fills both stores, looks at their memory and starts them again.
+    /// Fills both stores, measures their memory and restarts them.
     private func million() {
         guard etcd != nil else { return }
         let (template, place) = putTemplate()
@@ -318,14 +317,14 @@ final class ServerCases {
                 Figure(name: "fill, puts", unit: "1/s", ours: a.rate, theirs: b.rate, isBetterHigh: true),
                 Figure(name: "fill, server CPU per 100,000", unit: "s", ours: a.cpu, theirs: b.cpu),
                 Figure(name: "resident memory, filled", unit: "MiB", ours: a.filled, theirs: b.filled, target: 2),
-                Figure(name: "restart to the first answer", unit: "s", ours: a.restart, theirs: b.restart, target: 2),
+                Figure(name: "restart to the first response", unit: "s", ours: a.restart, theirs: b.restart, target: 2),
                 Figure(name: "resident memory, restarted", unit: "MiB", ours: a.after, theirs: b.after, target: 2),
             ])
     }
 }
 
 extension [UInt8] {
-    /// Writes a number as nine digits, the last of them in front of `end`.
+    /// Overwrites the nine bytes before `end` with a number in decimal.
     mutating func write(_ number: Int, endingAt end: Int) {
         var rest = number
         for i in 1...9 {

@@ -115,7 +115,7 @@ enum StateBench {
     }
 }
 
-/// Parts that are not measured.
+/// A no-op password hasher, because hashing is not measured.
 private struct NoHasher: PasswordHasher {
     func hash(_ password: Bytes) -> Bytes? { password }
     func matches(_ password: Bytes, hash: Bytes) -> Bool { password == hash }

@@ -1,4 +1,4 @@
-// Compares the log and the store with the bare system calls they consist of: `covey-bench storage [FOLDER]`. The measurements
+// Compares the log and the store with the bare system calls they consist of: `covey-bench storage [DIRECTORY]`. The measurements
 // alternate in rounds, because a shared disk changes its speed. The best round is shown, with the spread.
 
 import Formats
@@ -48,7 +48,7 @@ enum StorageBench {
         }
         let (view, get, image) = try reads("\(path)/store-1000-0")
         print(
-            "\nview taken and let go \(decimal(view, 0)) ns, random get \(decimal(get, 0)) ns, snapshot \(decimal(image, 0)) MB/s"
+            "\nview opened and closed \(decimal(view, 0)) ns, random get \(decimal(get, 0)) ns, snapshot \(decimal(image, 0)) MB/s"
         )
     }
 
@@ -81,7 +81,7 @@ enum StorageBench {
                 log.append(term: 1, index: index, kind: 0, data: data)
             }
             if background { log.syncInBackground(ticket: index) }
-            // Waits for what is under way.
+            // Waits for a background sync to finish.
             do { try log.sync() } catch { fatalError("\(error)") }
         }
     }
@@ -128,7 +128,7 @@ enum StorageBench {
         return key
     }
 
-    /// Microseconds a time.
+    /// Returns the mean microseconds per call of `body`.
     private static func time(_ times: Int, _ body: () -> Void) -> Double {
         let start = now()
         for _ in 0..<times { body() }

@@ -50,7 +50,7 @@ final class WatchLoad: StreamLoad {
         let create = WatchRequest(requestUnion: .createRequest(request)).encoded()
         for connection in connections.dropLast() {
             guard let stream = connection.open(LoadMethod("/etcdserverpb.Watch/Watch"), create, now: now, ends: false, keepsMessages: true)
-            else { fail("a window that is closed at the start") }
+            else { fail("the flow-control window is closed at the start") }
             for _ in 1..<watchers { connection.send(stream, create, now: now) }
         }
         let all = lanes * watchers
@@ -138,7 +138,7 @@ final class KeepAliveLoad: StreamLoad {
             guard
                 let stream = connection.open(
                     LoadMethod("/etcdserverpb.Lease/LeaseKeepAlive"), renewals[0], now: now, ends: false, keepsMessages: true)
-            else { fail("a window that is closed at the start") }
+            else { fail("the flow-control window is closed at the start") }
             streams.append(stream)
             turn.append(0)
             sentAt.append(Deque())

@@ -1,11 +1,11 @@
-// 100,000 watchers on 1,000 connections, while a thousand keys change each second. They watch what the clients of a large cluster do:
-// most of them one object, some a folder, a few everything.
+// 100,000 watchers on 1,000 connections, while a thousand keys change each second. The mix resembles a large Kubernetes cluster: most watch
+// one object, some a prefix, and a few everything.
 //
 //     each connection has one stream with 100 watchers:
-//         99   one key each, which nobody else watches by its name
+//         99   one key each, which no other single-key watcher has
 //          1   the keys of ten connections, its own among them; on every hundredth connection all keys there are
 //
-// So each change has some twenty watchers. Each of them must get it once and in the order of revisions, and nobody else.
+// So each change has about twenty watchers. Each must receive it exactly once and in revision order, and no other watcher may.
 
 import Glibc
 import Linux
@@ -29,7 +29,7 @@ final class WatcherCrowd: LoadOwner {
 
     private let port: Int
     private let loop: EventLoop
-    /// The last one puts.
+    /// The watchers' connections, followed by one connection for puts.
     private var lanes: [Lane] = []
     /// What the loop waits for.
     private var isOver: () -> Bool = { false }
@@ -44,10 +44,10 @@ final class WatcherCrowd: LoadOwner {
     /// Over all rounds.
     private var changes = 0
     private var stored = 0
-    /// How often each key has changed, and when it was last due to.
+    /// How often each key has changed, and the scheduled time of its last change.
     private var changed = [Int](repeating: 0, count: keys)
     private var dueAt = [UInt64](repeating: 0, count: keys)
-    /// How many events all watchers together should have got in this round, as soon as the last one has arrived.
+    /// The total number of events that all watchers should receive in this round.
     private var due = 0
     private var outcome = Outcome()
 
@@ -103,13 +103,13 @@ final class WatcherCrowd: LoadOwner {
 
     // MARK: Watchers
 
-    /// Connects, and returns when all watchers are there.
+    /// Connects, and returns when all watchers have been created.
     func gather() {
         for index in 0..<WatcherCrowd.connections {
             let lane = Lane(LoadConnection(port: port, index: index, owner: self, streams: 1), loop)
             lanes.append(lane)
             watch(lane)
-            // One after the other, so that no server has to refuse any.
+            // Connect sequentially, so that no server has to refuse a connection.
             run { [unowned self] in created == lanes.count * WatcherCrowd.watchers }
         }
         lanes.append(Lane(LoadConnection(port: port, index: lanes.count, owner: self), loop))
@@ -173,13 +173,13 @@ final class WatcherCrowd: LoadOwner {
         while changes < end {
             let begins = begin + UInt64(Double(changes - first) * 1e9 / WatcherCrowd.changesPerSecond)
             if begins > now { break }
-            // Neighbours in time are no neighbours in the store.
+            // Consecutive puts go to keys that are far apart in the store.
             let number = changes * 7_919 % WatcherCrowd.keys
             let message = PutRequest(key: WatcherCrowd.key(number), value: [UInt8](repeating: 0x78, count: 256)).encoded()
             guard lane.connection.open(LoadMethod("/etcdserverpb.KV/Put"), message, now: begins) != nil else { break }
             dueAt[number] = begins
             changed[number] += 1
-            // One by its name, ten who watch everything, and the others of its ten connections.
+            // One single-key watcher, ten watchers of all keys, and the range watchers of the key's group of ten connections.
             due += 11 + (number / WatcherCrowd.keysOfTen % 10 == 0 ? 9 : 10)
             changes += 1
         }
@@ -229,7 +229,7 @@ extension WatcherCrowd {
         var memory = 0.0
     }
 
-    /// Compares two servers, which lose their data. Without the second one there is only the load.
+    /// Compares two servers, and deletes their data. Without a second server, it only generates the load.
     static func measure(_ covey: MeasuredServer, _ other: MeasuredServer?, rounds: Int, _ report: Report) {
         guard let other else {
             let crowd = WatcherCrowd(port: covey.port)

@@ -32,12 +32,12 @@ public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {
 
 private let cuts = [1, 3, 8, 61]
 
-/// However bytes are cut, the same comes of them.
+/// Checks that the result does not depend on how the input is split into chunks.
 private func sameHoweverCut<Outcome: Equatable>(_ bytes: [UInt8], _ outcome: ([ArraySlice<UInt8>]) -> Outcome) {
     let whole = outcome([bytes[...]])
     for step in cuts {
         let pieces = stride(from: 0, to: bytes.count, by: step).map { bytes[$0..<min($0 + step, bytes.count)] }
-        precondition(outcome(pieces) == whole, "cut by \(step) it is something else")
+        precondition(outcome(pieces) == whole, "the result differs with chunks of \(step) bytes")
     }
 }
 
@@ -73,9 +73,9 @@ private func fuzzAppends(_ bytes: [UInt8]) {
 private func survives(_ message: Message) {
     var bytes: [UInt8] = []
     MessageCodec.append(message, to: &bytes)
-    precondition(bytes.count == MessageCodec.size(message), "counted differently")
-    guard let again = try? MessageCodec.decode(bytes.rawSpan) else { fatalError("does not read what it wrote") }
-    precondition(again == message, "another message after a round")
+    precondition(bytes.count == MessageCodec.size(message), "the computed size differs from the encoded size")
+    guard let again = try? MessageCodec.decode(bytes.rawSpan) else { fatalError("cannot decode its own output") }
+    precondition(again == message, "the message differs after a round trip")
 }
 
 private func fuzzRequests(_ bytes: [UInt8]) {
@@ -99,7 +99,7 @@ private func fuzzResponses(_ bytes: [UInt8]) {
         var parser = HTTPResponseParser(requestMethod: "GET")
         var seen: [String] = []
         var body: [UInt8] = []
-        // What is not taken comes again before the next piece, as from a socket.
+        // Unconsumed bytes are fed again before the next chunk, as with a socket.
         var left: [UInt8] = []
         do throws(HTTPError) {
             for piece in pieces {
@@ -141,21 +141,23 @@ private func fuzzSocket(_ bytes: [UInt8]) {
     }
 }
 
-/// A segment as it lies there, and behind a right beginning.
+/// Reads the input as a WAL segment, both on its own and after a valid segment header.
 private func fuzzLog(_ bytes: [UInt8]) {
     var replay = WALReplay(from: LogSnapshot())
     _ = try? replay.read(bytes, file: "first", isLast: true)
     _ = try? replay.finish()
     var throughWindow = WALReplay(from: LogSnapshot())
     try? throughWindow.read(bytes, file: "first", isLast: true, windowBytes: 40)
-    precondition(throughWindow.entries == replay.entries && throughWindow.validEnd == replay.validEnd, "another log through a window")
+    precondition(
+        throughWindow.entries == replay.entries && throughWindow.validEnd == replay.validEnd,
+        "the log differs when read through a small window")
     let opening = WALEncoder.opening(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
     var second = WALReplay(from: LogSnapshot())
     guard (try? second.read(opening + bytes, file: "second", isLast: true)) != nil else { return }
-    precondition(second.validEnd >= opening.count, "what was good is gone")
+    precondition(second.validEnd >= opening.count, "the valid segment header was discarded")
 }
 
-/// Records with right checksums and any content, in any order.
+/// Builds records with valid checksums and arbitrary content and order.
 private func fuzzRecords(_ bytes: [UInt8]) {
     var segment = WALEncoder.opening(LogIdentity(member: MemberID(1), cluster: ClusterID(2)))
     var reader = WALSegmentReader(segment, file: "opening", isLast: true, continuing: nil)
@@ -187,11 +189,11 @@ private func fuzzSnapshotFile(_ bytes: [UInt8]) {
     file.appendField(1, number: UInt64(CRC32C.of(bytes)))
     file.appendField(2, bytes: bytes)
     guard let read = try? SnapFile(decoding: file, file: "enveloped") else { return }
-    guard let again = try? SnapFile(decoding: read.encoded(), file: "again") else { fatalError("does not read what it wrote") }
-    precondition(again == read, "another snapshot after a round")
+    guard let again = try? SnapFile(decoding: read.encoded(), file: "again") else { fatalError("cannot decode its own output") }
+    precondition(again == read, "the snapshot differs after a round trip")
 }
 
-/// Pages of 512 bytes: the first two get the marks and checksums of meta pages, with the numbers that came.
+/// Builds a database with 512-byte pages. The first two get the magic number and checksum of meta pages; other fields are fuzzed.
 private func database(_ bytes: [UInt8]) -> [UInt8] {
     let pageBytes = 512
     var image = bytes + [UInt8](repeating: 0, count: (pageBytes - bytes.count % pageBytes) % pageBytes)
@@ -203,11 +205,11 @@ private func database(_ bytes: [UInt8]) -> [UInt8] {
         put(UInt64(Bolt.magic), 4, at: 0)
         put(UInt64(Bolt.version), 4, at: 4)
         put(UInt64(pageBytes), 4, at: 8)
-        // Numbers of pages in a few bits, so that they are often right.
+        // Keep page numbers small, so that they are often valid.
         for offset in [16, 32, 40] { put(UInt64(image[body + offset] % 16), 8, at: offset) }
         put(Bolt.fnv1a(image.rawSpan.extracting(body..<(body + 56))), 8, at: 56)
     }
-    // Every page says its own number, half of the time.
+    // Half of the pages get their correct page number.
     for page in 0..<image.count / pageBytes where image[page * pageBytes] % 2 == 0 {
         for i in 0..<8 { image[page * pageBytes + i] = i == 0 ? UInt8(page) : 0 }
     }

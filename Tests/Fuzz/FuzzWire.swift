@@ -28,19 +28,19 @@ public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {
     return 0
 }
 
-/// What decodes must survive a round, in bytes and in JSON.
+/// Any message that decodes must survive a round trip, in protobuf and in JSON.
 private func fuzzMessage<M: WireMessage>(_: M.Type, _ bytes: [UInt8]) {
     guard let message = try? M(decoding: bytes) else { return }
     let encoded = message.encoded()
-    precondition(encoded.count == message.encodedSize, "counted differently")
-    guard let again = try? M(decoding: encoded) else { fatalError("does not read what it wrote") }
-    precondition(again == message, "another message after a round")
-    precondition(again.encoded() == encoded, "other bytes after a round")
+    precondition(encoded.count == message.encodedSize, "the computed size differs from the encoded size")
+    guard let again = try? M(decoding: encoded) else { fatalError("cannot decode its own output") }
+    precondition(again == message, "the message differs after a round trip")
+    precondition(again.encoded() == encoded, "the bytes differ after a round trip")
     var writer = JSONWriter(escapesHTML: true)
     writer.message(message)
-    guard let value = try? JSONValue(parsing: writer.bytes) else { fatalError("wrote what is not JSON") }
+    guard let value = try? JSONValue(parsing: writer.bytes) else { fatalError("wrote invalid JSON") }
     guard let read = try? value.decoded(M.self) else { fatalError("the JSON does not read back") }
-    precondition(read == message, "another message after JSON")
+    precondition(read == message, "the message differs after a JSON round trip")
     inspect(bytes, as: M.descriptor)
 }
 
@@ -66,7 +66,7 @@ private func fuzzViews(_ bytes: [UInt8]) {
 private func fuzzJSON(_ text: [UInt8], _ descriptor: MessageDescriptor) {
     guard let value = try? JSONValue(parsing: text) else { return }
     guard let again = try? JSONValue(parsing: value.text(escapingHTML: true)) else { fatalError("does not read back") }
-    precondition(again == value, "another value after a round")
+    precondition(again == value, "the value differs after a round trip")
     guard let encoded = try? value.encoded(as: descriptor) else { return }
     inspect(encoded, as: descriptor)
 }
@@ -80,7 +80,7 @@ private func inspect(_ bytes: [UInt8], as descriptor: MessageDescriptor) {
     }
 }
 
-/// However a stream is cut, the messages are the same.
+/// Checks that the messages do not depend on how the stream is split into chunks.
 private func fuzzFrames(_ bytes: [UInt8]) {
     func received(step: Int) -> (messages: [[UInt8]], failed: GRPCStatus?) {
         var deframer = GRPCDeframer(messageBytesMax: 64)
@@ -123,7 +123,7 @@ private func fuzzSplitter(_ bytes: [UInt8]) {
     }
 }
 
-/// Answers every request with its body.
+/// Responds to every request with a body of the same length.
 private final class FuzzOwner: ServerSessionOwner {
     var session: ServerSession!
     var events: [Int] = []
@@ -154,7 +154,7 @@ private final class FuzzOwner: ServerSessionOwner {
     func pingAcknowledged() { events.append(5) }
 }
 
-/// However what comes is cut, the same comes of it. A stream or a connection may break, the session not.
+/// Checks that the result does not depend on how the input is split. A stream or connection may fail, but the session must not crash.
 private func fuzzSession(_ bytes: [UInt8]) {
     let greeting = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8) + [0, 0, 0, 4, 0, 0, 0, 0, 0]
     func outcome(step: Int) -> (events: [Int], output: [UInt8]) {
@@ -173,11 +173,11 @@ private func fuzzSession(_ bytes: [UInt8]) {
     let whole = outcome(step: bytes.count + greeting.count)
     for step in [1, 7, 64] {
         let cut = outcome(step: step)
-        precondition(cut.events == whole.events && cut.output == whole.output, "cut by \(step) it is another session")
+        precondition(cut.events == whole.events && cut.output == whole.output, "the session differs with chunks of \(step) bytes")
     }
 }
 
-/// Three blocks of one connection.
+/// Decodes the input as three header blocks of one connection.
 private func fuzzBlocks(_ bytes: [UInt8]) {
     var decoder = HeaderDecoder()
     for third in 0..<3 {

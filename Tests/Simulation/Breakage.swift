@@ -1,4 +1,4 @@
-// Rules that are broken on purpose, to prove that the simulator notices. Most are inside the core, some in the driver around it.
+// Bugs that can be injected on purpose (`--break`), to prove that the simulator detects them. Most are in the core, some in its driver.
 
 import Raft
 
@@ -8,36 +8,36 @@ enum Breakage: String, CaseIterable {
     case votesForStaleLogs = "votes-for-stale-logs"
     case readsUnconfirmed = "reads-unconfirmed"
     case readsBeforeFirstCommit = "reads-before-first-commit"
-    case answersBeforeSync = "answers-before-sync"
+    case answersBeforeSync = "acks-before-sync"
     case countsUnsynced = "counts-unsynced"
     case learnersCount = "learners-count"
     case changesOverlap = "changes-overlap"
     case appendsUnmatched = "appends-unmatched"
     case heartbeatsOvercommit = "heartbeats-overcommit"
-    case trustsOldCopies = "trusts-old-copies"
+    case trustsOldCopies = "ignores-disk-rollback"
     /// Followers retry a read with the same token, and leaders use the token as heartbeat context (etcd issue 20418).
     case repeatsReadTokens = "repeats-read-tokens"
     /// A member forgets its vote in a restart.
     case forgetsVote = "forgets-vote"
     /// The disk loses a synced entry at a crash.
     case losesSyncedEntry = "loses-synced-entry"
-    /// Reads are answered before the state machine has reached their index.
+    /// Reads are served before the state machine has applied their read index.
     case readsTooEarly = "reads-too-early"
     /// A received snapshot's state machine is not installed.
     case skipsInstall = "skips-install"
-    /// A store is sent to another member before it contains what its message claims.
-    case sendsOldStores = "sends-old-stores"
-    /// The log is marked as covered by a store that does not have all of it yet.
-    case marksBeforeStored = "marks-before-stored"
+    /// A snapshot is sent before the store contains the index that its message claims.
+    case sendsOldStores = "sends-stale-snapshots"
+    /// A snapshot record is written to the WAL before the store has persisted that index.
+    case marksBeforeStored = "snapshots-before-stored"
     /// The store keeps changes without their index, so a restart applies their entries again.
     case losesIndex = "loses-index"
     /// A leader treats leases as expired too early.
     case expiresEarly = "expires-early"
-    /// A new leader does not start the time of leases.
+    /// A new leader does not start the leases' expiry timers.
     case forgetsLeases = "forgets-leases"
     /// A leader responds to renewals without a linearizable read.
-    case renewsAtOnce = "renews-at-once"
-    /// Watchers are not told what a received store contains.
+    case renewsAtOnce = "renews-without-read"
+    /// Watchers are not notified of the changes in a received snapshot.
     case forgetsWatchers = "forgets-watchers"
 
     var sabotage: Sabotage {

@@ -1,4 +1,4 @@
-// Simulated clients that do one thing at a time, on any member, and record what they saw.
+// Simulated clients that each run one operation at a time, on any member, and record the results.
 
 import GRPC
 import Primitives
@@ -19,7 +19,7 @@ struct Clients {
     private var operations: [HistoryOperation] = []
     /// Requests that were refused before they could take effect.
     private var void: Set<Int> = []
-    /// Counts calls and returns, to put them in order.
+    /// A logical clock that orders calls and returns.
     private var moment = 0
     private(set) var completed = 0
     private(set) var finalCompleted: [Int]
@@ -33,7 +33,7 @@ struct Clients {
 
     mutating func beginFinal() { isFinal = true }
 
-    /// The next operation and the host to ask. Nil while another operation is open, or when no host is up.
+    /// The next operation and the host to send it to. Nil while another operation is open, or if no host is up.
     mutating func next(_ client: Int, id: UInt64, hosts: [MemberID]) -> (Command, MemberID)? {
         guard clients[client].command == nil, !hosts.isEmpty else { return nil }
         let key = Int.random(in: 0..<Command.keys, using: &random)
@@ -52,7 +52,7 @@ struct Clients {
         return (command, hosts[Int.random(in: 0..<hosts.count, using: &random)])
     }
 
-    /// False when the client does not wait for it any more.
+    /// Whether the client is still waiting for this command.
     func waits(_ client: Int, for command: Command) -> Bool { clients[client].command?.id == command.id }
 
     mutating func finish(_ client: Int, _ outcome: Outcome, revision: Int64) {
@@ -89,7 +89,7 @@ extension World {
     /// Some clients give up while a host is still paused, and see what others did meanwhile.
     private static let patience: ClosedRange<Microseconds> = 60_000...600_000
 
-    /// The hosts that would answer a client.
+    /// The hosts that can serve a client.
     var servingHosts: [MemberID] { hosts.filter { $0.isUp && $0.node!.raft.confState.contains($0.id) }.map(\.id) }
 
     func beginOperation(_ client: Int) {
@@ -107,7 +107,7 @@ extension World {
         switch answer {
         case .done(let bytes):
             guard let (outcome, revision) = try? command.outcome(bytes) else {
-                fail("the answer to \(command) cannot be read: \(Hexadecimal.encode(bytes))")
+                fail("the response to \(command) cannot be decoded: \(Hexadecimal.encode(bytes))")
             }
             clients.finish(client, outcome, revision: revision)
         case .refused: clients.abandon(client, neverHappened: true)

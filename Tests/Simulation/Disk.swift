@@ -1,6 +1,5 @@
-// A simulated disk, and what a crash leaves on it. Log records become durable in order and in groups. A crash keeps the synced ones
-// and any number of those after them, but none behind the first that is lost. Batches of the store become durable independently,
-// and only those survive.
+// A simulated disk with crash semantics. Log records become durable in order and in groups. A crash keeps the synced records and a random
+// prefix of the unsynced ones. Store batches become durable independently of the log, and only durable ones survive.
 
 import Formats
 import MVCC
@@ -12,11 +11,11 @@ struct Disk {
     enum Record {
         case entry(Entry)
         case hardState(HardState)
-        /// A file that names the members at an entry. Its mark in the log makes earlier entries that do not match it void.
+        /// A snapshot record, with the membership at that index. It discards the log if the log has no matching entry.
         case mark(SnapFile)
     }
 
-    // What was read from the log at the start.
+    // The durable state of the log, which a restart reads.
     private(set) var hardState: HardState?
     private(set) var newestMark = SnapFile(data: nil, index: 0, term: 0, confState: [])
     private(set) var logStart: (index: LogIndex, term: Term) = (0, 0)
@@ -41,12 +40,12 @@ struct Disk {
 
     mutating func write(_ records: [Record]) { pending.append(contentsOf: records) }
 
-    /// Asks for everything written so far to be made durable, under this ticket.
+    /// Requests a sync of everything written so far, under this ticket.
     mutating func request(_ ticket: WriteTicket) { newestTicket = ticket }
 
     mutating func beginSync() { syncing = (pending.count, newestTicket) }
 
-    /// Returns the batch up to which everything is durable; nil when another sync was quicker.
+    /// Returns the ticket up to which everything is durable; nil if another sync has already covered this one.
     mutating func endSync() -> WriteTicket? {
         guard let (records, ticket) = syncing else { return nil }
         syncing = nil
@@ -90,7 +89,7 @@ struct Disk {
         return copy
     }
 
-    /// Removes entries up to this one, which no remaining mark needs.
+    /// Removes the entries up to this index, which no retained snapshot needs.
     mutating func release(upTo index: LogIndex) {
         guard index > logStart.index else { return }
         let count = min(Int(index - logStart.index), entries.count)
@@ -99,7 +98,7 @@ struct Disk {
         entries.removeFirst(count)
     }
 
-    // Proves that the simulator would notice a disk that does not keep its promises.
+    // Faults for `--break`, which prove that the simulator detects a disk that loses synced data.
     mutating func forgetVote() { hardState?.vote = .none }
     mutating func loseIndex() {
         let index = StateMachine.appliedIndex(in: store.view())
@@ -119,7 +118,7 @@ struct Disk {
         return position < entries.count && entries[position].term == term
     }
 
-    /// The entries that a start reads, which are those after the newest mark.
+    /// The entries that a restart replays: those after the newest snapshot record.
     var entriesBehindMark: [Entry] { Array(entries.drop { $0.index <= newestMark.index }) }
 
     private mutating func keep(_ record: Record) {

@@ -1,5 +1,5 @@
-// All other requests of clients and operators: keys that come and go, transactions, leases, compactions, users and their
-// permissions, alarms. Nobody waits for the answers, but what they promise is recorded.
+// The background workload: puts and deletes, transactions, leases, compactions, users and permissions, alarms. No client waits for the
+// responses, but the guarantees that they give are recorded.
 
 import MVCC
 import Primitives
@@ -14,8 +14,8 @@ extension World {
         call(target) { [unowned self] host in errand(on: host, host.node!.state) }
     }
 
-    /// In some plans, members with slow disks forward one entry at a time. If clients asked more of them than they can do, the
-    /// clients would wait for ever, which says nothing about the members.
+    /// In some plans, members with slow disks replicate one entry at a time. More load than they can handle would starve the clients, and
+    /// fail the liveness check without indicating a bug.
     private var isOverloaded: Bool {
         guard let node = leader?.node else { return false }
         return node.raft.lastIndex > node.raft.commitIndex + 20

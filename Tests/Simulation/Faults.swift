@@ -1,4 +1,4 @@
-// Injects faults, and plays an operator who changes the membership meanwhile.
+// Injects faults, and simulates an operator who changes the membership at the same time.
 
 import Primitives
 import Raft
@@ -69,10 +69,10 @@ extension World {
         if random.chance(2, in: 3) { sender.pause(until: end) }
     }
 
-    // MARK: - Old copies
+    // MARK: - Disk rollback
 
-    /// Creates on purpose the situation for which `Promise` exists, because chance hardly ever does. One member has a copy of its
-    /// disk, others hear nothing for a while, and the entries written then are on the disks of a bare majority.
+    /// Sets up the situation that `Promise` protects against, because it hardly ever arises by chance. One member's disk is copied, a
+    /// minority is partitioned away, and the entries written next are on the disks of a bare majority only.
     private func prepareToForget() {
         guard let leader, leader.pausedUntil <= now, let voters = leader.node?.raft.confState.voters, voters.count > 2 else { return }
         let others = voters.filter { $0 != leader.id }.shuffled(using: &random)
@@ -82,8 +82,8 @@ extension World {
         schedule(after: Int.random(in: 30_000...300_000, using: &random), .forget(others[0]))
     }
 
-    /// The member returns to its old copy, the leader fails, and members that were behind are heard again. With its vote, one of
-    /// them could lead.
+    /// Rolls the member back to its old disk copy, crashes the leader, and heals the partition. With the rolled-back member's vote, a
+    /// member that lacks committed entries could become the leader.
     func forget(_ id: MemberID) {
         guard isFaulty else { return }
         let leader = leader
@@ -92,8 +92,8 @@ extension World {
         network.heal()
     }
 
-    /// Only one member at a time may forget, and only if the others can elect a leader without it. Nothing helps a cluster whose
-    /// majority forgets.
+    /// Only one member at a time may be rolled back, and only if the others can elect a leader without it. No protocol survives the
+    /// rollback of a majority.
     func mayForget(_ host: Host) -> Bool {
         let voters = leader?.node?.raft.confState.voters ?? []
         return isFaulty && voters.count > 2 && !hosts.contains { $0.isForgetful && $0.id != host.id } && random.chance(2, in: 3)
@@ -101,7 +101,7 @@ extension World {
 
     // MARK: - Other faults
 
-    /// Most of the other members notice this, each at a different time.
+    /// Reports to most other members, each at a different time, that this member's process has exited.
     private func tellGone(_ gone: Host) {
         for host in hosts where host.id != gone.id && host.isUp && random.chance(3, in: 4) {
             schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.life, gone.id))
@@ -146,21 +146,21 @@ extension World {
         }
         guard members.count > 1 else { return }
         let leaver = members[Int.random(in: 0..<members.count, using: &random)]
-        // Of two voters the leader hands over before it leaves. Otherwise the other one might not learn that it is alone, and would
-        // ask the one that has left for its vote for ever.
+        // With two voters, the leader transfers leadership before it is removed. Otherwise the other voter might not learn that it is
+        // alone, and would wait forever for the removed member's vote.
         guard conf.voters.count > 2 || leaver != leader.id else { return transfer() }
-        // The operator's own check: the remaining members can go on without the one that leaves.
+        // The operator's own check: the remaining members have a quorum without the removed one.
         let staying = conf.voters.filter { $0 != leaver }
         let ready = leader.node!.raft.peerStatus.filter { staying.contains($0.id) && $0.isRecentlyActive }
         guard !staying.isEmpty, ready.count > staying.count / 2 else { return }
         leader.propose(.removeNode, leaver)
         if random.chance(1, in: 2), let next = members.first(where: { $0 != leaver }) {
-            leader.propose(.removeNode, next)  // The gate must stop this one.
+            leader.propose(.removeNode, next)  // Raft must reject this second, overlapping change.
         }
     }
 
-    /// A leader applies a removal before the others know that it is committed. If it is cut off right then, together with the
-    /// smallest present majority, it may go on. The others, who still count as before, may not.
+    /// A leader applies a removal before the others know that it is committed. If it is partitioned at that moment together with the
+    /// smallest majority of the new configuration, it may continue. The others, still on the old configuration, must not.
     func removalIsApplied(by leader: MemberID, _ conf: ConfState) {
         guard isFaulty, plan.partitions, conf.voters.contains(leader), random.chance(1, in: 2) else { return }
         let others = conf.voters.filter { $0 != leader }

@@ -1,6 +1,6 @@
-// Records the effect of each entry on the replicated state, once for all members. Every member that applies the entry must reach
-// the same state and give the same answer as the first one. Whole states are compared now and then, and whenever a member restarts
-// or receives a store.
+// Records the effect of each entry on the replicated state, once for all members. Every member that applies the entry must reach the same
+// state and give the same response as the first one. Whole states are compared periodically, and whenever a member restarts or installs a
+// snapshot.
 
 import MVCC
 import Primitives
@@ -20,7 +20,7 @@ struct History {
     private var effects: [LogIndex: UInt32] = [:]
     private var answers: [LogIndex: UInt32] = [:]
     private var states: [LogIndex: (hash: StoreHash, facts: UInt32)] = [:]
-    /// All changes of keys there have been, in order.
+    /// All key changes so far, in order.
     private(set) var changes: [Change] = []
     private var current: [Bytes: KeyValue] = [:]
     private var changedBy: Set<UInt64> = []
@@ -31,7 +31,7 @@ struct History {
 
     // MARK: - Entries
 
-    /// True when nobody has applied this entry before.
+    /// Records or verifies the effect of an entry. Returns true if no member has applied it before.
     mutating func applies(
         _ index: LogIndex, _ request: UInt64, _ applied: Applied, _ answer: Bytes, _ state: StateMachine, by member: MemberID
     ) -> Bool {
@@ -53,7 +53,7 @@ struct History {
             }
         }
         if let known = effects.updateValue(effect.value, forKey: index), known != effect.value {
-            Report.fail("entry \(index) has another effect on \(member) than on those before it")
+            Report.fail("entry \(index) has a different effect on \(member) than on the members that applied it earlier")
         }
         check(answer, applied, at: index, by: member)
         return isFirst
@@ -66,7 +66,9 @@ struct History {
             changes.append(Change(pair: KeyValue(key: key, modRevision: change.revision.main), isDelete: true, previous: previous))
             return
         }
-        guard let pair = try? KeyValue(decoding: stored) else { Report.fail("what is stored at \(change.revision) is no pair") }
+        guard let pair = try? KeyValue(decoding: stored) else {
+            Report.fail("the record at \(change.revision) is not a valid key-value pair")
+        }
         current[key] = pair
         changes.append(Change(pair: pair, isDelete: false, previous: previous))
     }
@@ -80,7 +82,7 @@ struct History {
         case .answered: said.update(Bytes(answer.dropFirst(answer.first == 0x0a ? 2 + Int(answer[1]) : 0)))
         }
         if let known = answers.updateValue(said.value, forKey: index), known != said.value {
-            Report.fail("the request of entry \(index) is answered differently by \(member): \(applied.outcome)")
+            Report.fail("the request of entry \(index) gets a different response from \(member): \(applied.outcome)")
         }
     }
 
@@ -88,7 +90,7 @@ struct History {
 
     func isKnown(_ index: LogIndex) -> Bool { states[index] != nil }
 
-    /// A member has this state. It must equal that of every member that has been at the same index.
+    /// Verifies that a member's state equals that of every other member at the same applied index.
     mutating func stands(_ state: StateMachine, member: MemberID) {
         let index = state.appliedIndex
         guard let hash = try? state.kv.hash(0) else { Report.fail("\(member) has no hash at entry \(index)") }

@@ -1,5 +1,5 @@
-// The store of a simulated member, handled as the server does it: batches that follow the log, marks that let the log be shortened,
-// and whole stores for members that are too far behind.
+// The store of a simulated member, handled as in the server: batches that trail the log, snapshot records that allow log truncation, and
+// snapshots for members that are too far behind.
 
 import Formats
 import GRPC
@@ -10,9 +10,9 @@ import ReplicaCore
 import StateMachine
 
 extension Host {
-    // MARK: - Coming back
+    // MARK: - Restart
 
-    /// Opens the store, or the one that was received to replace it if a crash came in between.
+    /// Opens the store, or the received snapshot if a crash interrupted its installation.
     func openState() -> StateMachine {
         let mark = disk.newestMark
         let received = disk.received
@@ -20,7 +20,8 @@ extension Host {
         let state = makeState(disk.store)
         guard state.appliedIndex < mark.index else { return state }
         guard let received, received.index >= mark.index else {
-            world.fail("\(id) finds its store at entry \(state.appliedIndex), before the mark at \(mark.index) where its log begins")
+            world.fail(
+                "\(id) finds its store at entry \(state.appliedIndex), before the snapshot record at \(mark.index) where its log begins")
         }
         disk.store = received.store
         let restored = makeState(disk.store)
@@ -35,7 +36,7 @@ extension Host {
         settings.lease.minimumTTL = 1
         settings.lease.electionTimeout = Nanoseconds(10 * world.plan.tick) * 1_000
         settings.learnersMax = 2
-        // Reads stop in further places when they have had to wait for the disk.
+        // Report disk waits now and then, because reads then yield at additional points.
         let breather = Breather()
         var looks = 0
         breather.lookAtDisk = {
@@ -93,7 +94,7 @@ extension Host {
         if let node, !node.batches.wait(body) { body() }
     }
 
-    /// The file must be on the disk before its mark is written to the log.
+    /// The snapshot file must be durable before its record is written to the log.
     private func write(_ file: SnapFile) {
         let time = Int.random(in: 0...world.plan.syncMax, using: &world.random)
         world.schedule(
@@ -112,7 +113,7 @@ extension Host {
         if !node.state.kv.compactionStep(budget: 20) { scheduleTurn() }
     }
 
-    // MARK: - Stores for others
+    // MARK: - Snapshots
 
     func sendStore(_ message: Message) {
         if world.breakage == .sendsOldStores { return sendImage(message) }
@@ -141,7 +142,7 @@ extension Host {
         world.send(message, with: image)
     }
 
-    /// The complete store has arrived, so raft may accept the snapshot.
+    /// The complete snapshot has arrived, so Raft may accept it.
     func receive(_ message: Message, with image: InMemoryStore) {
         guard let node, let snapshot = message.snapshot, !isInstalling, disk.received == nil else { return }
         let store = image.crashed()
@@ -152,7 +153,7 @@ extension Host {
         if node.raft.installing != snapshot.metadata.index { disk.received = nil }
     }
 
-    /// From now on this member's history begins at the snapshot, although it has not taken over the store yet.
+    /// Persists the snapshot record. The member's log now starts at the snapshot, although the store is not installed yet.
     func accept(_ snapshot: Snapshot, _ node: MemberCore) {
         let metadata = snapshot.metadata
         guard disk.received?.index == metadata.index else { world.fail("\(id) takes a snapshot that came without its store") }
@@ -176,7 +177,7 @@ extension Host {
         do throws(SnapshotDocumentError) { try node.install(makeState(disk.store), snapshot) } catch { world.fail("\(error)") }
         isInstalling = false
         applied = node.state.appliedIndex
-        world.log(id, "goes on from a store at \(applied)")
+        world.log(id, "continues from a snapshot at \(applied)")
         world.history.stands(node.state, member: id)
         if node.state.membership.removed.contains(id) && removedAt == nil { removedAt = applied }
         submitBatch(force: true)

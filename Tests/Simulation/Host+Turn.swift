@@ -1,5 +1,5 @@
-// One turn of a simulated member. It does what `MemberCore` asks, one action at a time. A crash may happen between any two actions,
-// and between any two entries.
+// One loop iteration of a simulated member. It performs the actions of `MemberCore`, one at a time. A crash may happen between any two
+// actions, and between any two entries.
 
 import GRPC
 import MVCC
@@ -38,7 +38,7 @@ extension Host {
         case .send(let messages): for message in messages { send(message, node) }
         case .sync(let ticket): sync(ticket)
         case .apply(let entries):
-            // The change may also change what a majority is.
+            // Check first, because applying a membership change alters the quorum.
             checkCommit(node)
             apply(entries, node)
         case .confirm(let answers):
@@ -122,7 +122,7 @@ extension Host {
         let data = entry.data ?? []
         let requestID = data.isEmpty ? 0 : (try? InternalRaftRequestView(decoding: data.rawSpan))?.requestID ?? 0
         let done = waiting.removeValue(forKey: requestID)
-        // Sometimes a member produces an answer although nobody waits. This must not affect the result, and all answers must be
+        // Sometimes a member builds a response although no client is waiting. This must not affect the state, and all responses must be
         // equal.
         let isAwaited = done != nil || (entry.index &+ id.rawValue) % 4 == 0
         var answer: Bytes = []

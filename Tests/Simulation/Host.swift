@@ -1,8 +1,8 @@
 // One simulated machine: the production member without its threads, driven as the server drives it, on a simulated disk.
 //
-//     Host.swift            its life, what comes in
-//     Host+Turn.swift       what the member wants done
-//     Host+Store.swift      batches to the store, marks in the log, stores to and from other members
+//     Host.swift            start, crash and input
+//     Host+Turn.swift       the actions of one loop iteration
+//     Host+Store.swift      store batches, snapshot records, and snapshot transfer
 
 import Formats
 import GRPC
@@ -17,7 +17,7 @@ final class Host {
     let id: MemberID
     unowned let world: World
     private(set) var node: MemberCore?
-    /// Counts the starts. Events for an earlier life are ignored.
+    /// The number of starts. Events scheduled before the last restart are ignored.
     private(set) var life = 0
     var disk = Disk()
     var hub = WatchHub(seed: 1)
@@ -35,15 +35,15 @@ final class Host {
     var deafUntil: Microseconds = 0
     var isDiskSlow = false
     var isStoppedForGood = false
-    /// Monotonic clocks of different machines have nothing in common.
+    /// A random offset, because the monotonic clocks of different machines are unrelated.
     private let clockStart: UInt64
 
-    /// What this member has promised, kept outside of the disk. For real members it may be a tick old.
+    /// The ack watermark, stored outside the disk. On a real member it may be one tick old.
     private var mark: Promise?
     /// A copy of the disk from some time ago.
     private var copy: Disk?
     private var silentAfter: Term?
-    /// The disk was restored from an old copy, and the member knows it or has yet to start.
+    /// The disk was rolled back to an old copy, and the member is fenced or has not restarted yet.
     private(set) var isForgetful = false
 
     /// The waiting clients, by the ids of their requests.
@@ -61,9 +61,9 @@ final class Host {
     /// Nanoseconds of its monotonic clock.
     var now: UInt64 { clockStart + UInt64(world.now) * 1_000 }
 
-    // MARK: - Life
+    // MARK: - Lifecycle
 
-    /// The log of a founding member begins with the list of the founders.
+    /// Bootstraps the log with the entries that add the initial members.
     func found(_ entries: [Entry]) {
         disk.write(entries.map { .entry($0) } + [.hardState(HardState(term: 1, commit: LogIndex(entries.count)))])
         _ = disk.sync()
@@ -75,19 +75,19 @@ final class Host {
         let state = openState()
         var restart = RaftNode.Restart(
             mark: (disk.newestMark.index, disk.newestMark.term), hardState: disk.hardState, entries: disk.entriesBehindMark, state)
-        if restart.lacksCommitted { world.fail("\(id) comes back with a log that ends before what was committed") }
+        if restart.lacksCommitted { world.fail("\(id) restarts with a log that ends before its commit index") }
         restart.promise = mark
         restart.silentAfter = silentAfter
         let node = MemberCore(RaftNode(settings: settings(), seed: world.random.next(), restart: restart), state, silentAfter: silentAfter)
         self.node = node
-        // Stored before anything else, because a member that crashes now must not forget that it forgot.
+        // Persist the fence first, so that it survives a crash that happens right now.
         noteSilence(node.raft.silentAfter)
         applied = state.appliedIndex
         checkedCommit = node.raft.commitIndex
         marks = LogMarks(
             every: LogIndex(world.plan.snapshotEvery), filesKept: 2, lastIndex: disk.newestMark.index, indexes: [disk.newestMark.index])
         hub = WatchHub(seed: world.random.next())
-        // For every other member, two changes are a large revision.
+        // On every second member, two changes already count as a large revision.
         if id.rawValue % 2 == 0 { hub.sliceWeight = 250 }
         isInstalling = false
         isTurnScheduled = false
@@ -99,7 +99,7 @@ final class Host {
                 + "applied \(applied)")
         world.history.stands(state, member: id)
         world.schedule(after: Int.random(in: 1...tick, using: &world.random), .tick(id, life))
-        // The committed entries say who votes.
+        // Apply the committed entries now, because they determine the voters.
         turn()
     }
 
@@ -112,7 +112,7 @@ final class Host {
         settings.inflightMessagesMax = plan.inflightMessagesMax
         settings.appliesBeforeStable = plan.appliesBeforeStable
         settings.sabotage = world.breakage?.sabotage ?? []
-        // Such a leader stands for etcd in a mixed cluster. It relies on TCP not to duplicate requests.
+        // This emulates an etcd leader in a mixed cluster, which relies on TCP not to duplicate requests.
         if plan.duplicatePercent == 0, id.rawValue % 2 == 0 { settings.sabotage.insert(.confirmsReadsByToken) }
         return settings
     }
@@ -123,7 +123,7 @@ final class Host {
         self.node = nil
         disk.crash(using: &world.random)
         if let old = copy, world.mayForget(self) {
-            world.log(id, "is put back from an old copy")
+            world.log(id, "is rolled back to an old disk copy")
             disk = old
             silentAfter = nil
             isForgetful = true
@@ -142,7 +142,7 @@ final class Host {
         guard silentAfter != after else { return }
         silentAfter = after
         isForgetful = after != nil
-        world.log(id, after.map { "is silent: it promised something in term \($0) that it lost" } ?? "has everything again")
+        world.log(id, after.map { "is fenced: it lost data that it acknowledged in term \($0)" } ?? "is no longer fenced")
     }
 
     func pause(using random: inout SeededRandom) {
@@ -192,7 +192,7 @@ final class Host {
 
     func receive(_ message: Message) {
         guard let node else { return }
-        // The sender's transport is told so, and the member ends.
+        // As in production, a removed sender is notified of its removal and stops.
         guard !node.state.membership.removed.contains(message.from) else { return world.expel(message.from) }
         node.raft.step(message)
         if node.raft.rejections > 0 { world.fail("\(id) rejects a message of \(message.from): \(node.raft.lastRejection)") }
@@ -226,7 +226,7 @@ final class Host {
         scheduleTurn()
     }
 
-    /// The operator's requests, as the server writes them.
+    /// Proposes a membership change, encoded as the server does it.
     func propose(_ kind: ConfChange.Kind, _ member: MemberID) {
         guard let node else { return }
         let known = node.state.membership[member]

@@ -11,7 +11,7 @@ import StateMachine
 struct Leases {
     private struct Lease {
         var ttl: Int64
-        /// The lease was promised to last at least until then.
+        /// The lease is guaranteed to last at least until this time.
         var promisedUntil: Microseconds
         /// When a leader last extended the lease.
         var renewedAt: Microseconds
@@ -24,7 +24,7 @@ struct Leases {
     private var endedAt: [LeaseID: Microseconds] = [:]
     /// In the order in which they were granted.
     private(set) var ids: [LeaseID] = []
-    /// A new leader gives all of them new time.
+    /// When the last leader was elected, which restarts every lease's TTL.
     var promotedAt: Microseconds = 0
 
     mutating func promise(_ id: LeaseID, ttl: Int64, since asked: Microseconds, now: Microseconds) {
@@ -43,7 +43,7 @@ struct Leases {
         promise(id, ttl: ttl, since: asked, now: now)
     }
 
-    /// A leader has extended the lease when the request arrived. That is no promise yet, but it delays the expiry.
+    /// The leader extended the lease when the request arrived. The client has no guarantee yet, but the expiry is delayed.
     mutating func extended(_ id: LeaseID, _ result: Lessor.Renewal, now: Microseconds) {
         if case .renewed = result { leases[id]?.renewedAt = now }
     }
@@ -66,7 +66,7 @@ struct Leases {
         ids.removeAll { $0 == id }
         endedAt[id] = now
         guard let lease = leases.removeValue(forKey: id), !lease.isRevoked, now < lease.promisedUntil else { return }
-        Report.fail("at \(now) us: lease \(id) ends \(lease.promisedUntil - now) us before its time")
+        Report.fail("at \(now) us: lease \(id) ends \(lease.promisedUntil - now) us too early")
     }
 
     /// Checks the leader's leases after a time without faults.
@@ -82,7 +82,7 @@ struct Leases {
 }
 
 extension World {
-    /// Sends a keep-alive to a member. The leader answers it, and other members forward it.
+    /// Sends a keep-alive to a member. The leader serves it, and other members forward it.
     func renew(_ lease: LeaseID, on host: Host, asked: Microseconds, hops: Int = 0) {
         guard let node = host.node else { return }
         guard node.raft.isLeader else {

@@ -8,7 +8,7 @@ struct HistoryOperation {
     /// Nil when the client gave up, so that the result is unknown.
     var end: Int?
     var outcome: Outcome?
-    /// The revision in the header of the answer.
+    /// The revision in the response header.
     var revision: Int64 = 0
 }
 

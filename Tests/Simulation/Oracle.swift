@@ -20,7 +20,7 @@ struct Oracle {
     private var entries: [Place: (digest: UInt64, previousTerm: Term)] = [:]
     private var committed: [(term: Term, digest: UInt64, commitTerm: Term)] = []
 
-    /// `founding`: the entries with which every member's log begins.
+    /// `founding`: the bootstrap entries with which every member's log begins.
     init(founding: [Entry]) { committed = founding.map { ($0.term, Self.digest(of: $0), $0.term) } }
 
     var commitIndex: LogIndex { LogIndex(committed.count) }
@@ -76,10 +76,10 @@ struct Oracle {
     /// State-machine safety: a committed index never changes. Durability: a majority has the entry on disk.
     mutating func commits(_ node: borrowing RaftNode, after old: LogIndex, isDurable: (MemberID, LogIndex, Term) -> Bool) {
         let new = node.commitIndex
-        if new < old { fail("\(node.id) takes back its commit index, from \(old) to \(new)") }
+        if new < old { fail("\(node.id) decreases its commit index from \(old) to \(new)") }
         guard new > old else { return }
         for index in max(old + 1, node.firstIndex)..<(new + 1) {
-            guard let entry = node.entry(at: index) else { fail("\(node.id) commits entry \(index), which it has not") }
+            guard let entry = node.entry(at: index) else { fail("\(node.id) commits entry \(index), which it does not have") }
             let digest = Self.digest(of: entry)
             if index <= commitIndex {
                 let known = committed[Int(index) - 1]

@@ -1,4 +1,4 @@
-// Decides what kind of run a seed gives. This is drawn once at the start, so that runs differ in kind and not only in detail.
+// The parameters of one run, drawn from the seed at the start, so that runs differ in kind and not only in detail.
 
 import Primitives
 import Raft
@@ -45,9 +45,9 @@ struct Plan {
     var transfers: Bool
     /// Whether hosts report that a member's process has ended. Sometimes they are wrong.
     var refusals: Bool
-    /// Disks are put back from old copies.
+    /// Disks are rolled back to old copies.
     var oldCopies: Bool
-    /// Members die between any two things they do.
+    /// Members can crash between any two actions of a loop iteration.
     var diesInTurns: Bool
 
     // State machine.

@@ -9,10 +9,10 @@ enum Program {
         usage: covey-sim [--seeds FROM..TO | --seed N | --minutes M] [--verbose] [--break RULE] [--list]
           --seeds FROM..TO   run these seeds (default 1..200)
           --seed N           run one seed
-          --minutes M        run seeds from a new start for this long
-          --verbose          tell every step
-          --break RULE       break a rule: a run that does not fail then shows a hole in the simulator
-          --list             names of the rules
+          --minutes M        run new seeds for this many minutes
+          --verbose          print every step
+          --break RULE       inject a bug; if the run still passes, the simulator's checks have a gap
+          --list             list the rules for --break
         Exit status: 0 when all seeds passed, 1 when one failed (the replay command is printed), 2 for usage.
         """
 

@@ -37,7 +37,7 @@ enum Answer {
     case done(Bytes)
     /// The request has certainly changed nothing.
     case refused
-    /// Nobody knows whether it took effect.
+    /// The request may or may not have taken effect.
     case lost
 }
 
@@ -89,7 +89,7 @@ struct Command: Equatable {
         }
     }
 
-    /// The outcome in a server's answer, and its revision.
+    /// Decodes the outcome and revision from a server's response.
     func outcome(_ answer: Bytes) throws -> (Outcome, revision: Int64) {
         func value(_ pair: KeyValue?) -> UInt64 { pair.flatMap { bigEndianNumber($0.value.rawSpan) } ?? 0 }
         switch operation {

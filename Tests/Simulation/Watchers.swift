@@ -1,6 +1,6 @@
-// Simulated clients that watch. Each follows some of the keys from the first revision to the last, on one member after the other:
-// when its member crashes, or at random, it continues elsewhere. It must receive every change once, in order, and all changes of a
-// revision together, or be told that what it needs was compacted.
+// Simulated watch clients. Each watches some of the keys from the first revision to the last, and moves to another member when its member
+// crashes, or at random. It must receive every change exactly once, in order, with all changes of a revision together, or else a compaction
+// notice.
 
 import MVCC
 import Primitives
@@ -18,7 +18,7 @@ struct Watcher {
     var host = MemberID.none
     var life = 0
     var stream: WatchHub.StreamNumber = -1
-    /// The tag of the stream that the watcher reads. Other streams may still deliver what it no longer hears.
+    /// The tag of the watcher's current stream. Deliveries on its earlier streams are ignored.
     var tag: UInt64 = 0
 
     static let all = [
@@ -38,7 +38,7 @@ struct Watcher {
         return request
     }
 
-    // MARK: - What it hears
+    // MARK: - Checking deliveries
 
     mutating func hears(_ events: [Protobuf.Event], _ history: History) {
         var place = history.place(of: next)
@@ -46,47 +46,49 @@ struct Watcher {
         func skip() { while place < changes.count, !wants(changes[place]) { place += 1 } }
         for event in events {
             skip()
-            guard place < changes.count, let pair = event.kv else { return fail("of something that did not happen: \(event)") }
+            guard place < changes.count, let pair = event.kv else { return fail("an event that did not happen: \(event)") }
             let expected = changes[place]
             if pair != expected.pair || (event.type == .delete) != expected.isDelete {
-                return fail("of \(pair.modRevision), but \(expected.pair.modRevision) comes next")
+                return fail("revision \(pair.modRevision), but \(expected.pair.modRevision) comes next")
             }
             let mayLackPrevious = !withPrevious || pair.modRevision - 1 < history.compactedRevision
             if event.prevKv != expected.previous, event.prevKv != nil || !mayLackPrevious {
-                return fail("of \(pair.modRevision) with another pair before it: \(event)")
+                return fail("revision \(pair.modRevision) with the wrong previous pair: \(event)")
             }
             next = pair.modRevision + 1
             place += 1
         }
         skip()
-        if place < changes.count, changes[place].pair.modRevision < next { fail("of only a part of revision \(next - 1)") }
+        if place < changes.count, changes[place].pair.modRevision < next { fail("only part of revision \(next - 1)") }
     }
 
     /// Called when the server reports that everything up to `revision` was delivered.
     mutating func hears(progress revision: Int64, _ history: History) {
         checkHeard(through: revision, history)
         // Clients resume from the last progress notification, so a lower one would make them receive old events again.
-        if revision < max(start, next - 1) { fail("of progress at \(revision), below its start \(start) or its last event") }
+        if revision < max(start, next - 1) { fail("progress at \(revision), below its start \(start) or its last event") }
         next = revision + 1
     }
 
     mutating func hears(compacted revision: Int64, _ history: History) {
-        if revision <= next || revision > history.compactedRevision { fail("that \(revision) was compacted; it needs \(next)") }
+        if revision <= next || revision > history.compactedRevision {
+            fail("an invalid compaction notice for \(revision); it needs \(next)")
+        }
         next = revision
         host = .none
     }
 
     func checkHeard(through revision: Int64, _ history: History) {
         for change in history.changes[history.place(of: next)...] where change.pair.modRevision <= revision && wants(change) {
-            fail("nothing of \(change.pair.modRevision), although everything up to \(revision) is said to be told")
+            fail("no event for \(change.pair.modRevision), although everything up to \(revision) should have been delivered")
         }
     }
 
-    private func fail(_ what: String) { Report.fail("a watcher of \(part.map { "keys with \($0)" } ?? "all keys") is told \(what)") }
+    private func fail(_ what: String) { Report.fail("a watcher of \(part.map { "keys with \($0)" } ?? "all keys") received \(what)") }
 }
 
 extension History {
-    /// The place of the first change at `revision` or later.
+    /// The index of the first change at `revision` or later.
     func place(of revision: Int64) -> Int {
         var (low, high) = (0, changes.count)
         while low < high {
@@ -98,8 +100,8 @@ extension History {
 }
 
 extension World {
-    /// Called from time to time. The watcher connects to a member, asks for the progress, gets a periodic
-    /// progress notification, or moves to another member.
+    /// Called periodically. The watcher connects to a member, requests progress, gets a periodic progress notification, or moves to another
+    /// member.
     func lookAfterWatcher(_ number: Int) {
         schedule(after: Int.random(in: 20_000...200_000, using: &random), .watcher(number))
         let watcher = watchers[number]

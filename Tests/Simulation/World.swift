@@ -21,7 +21,7 @@ enum Event {
     /// A message whose link was stalled when it was due.
     case deliverLate(Message)
     case deliverStore(Message, InMemoryStore)
-    /// Something that happens on a member, unless it was restarted in the meantime.
+    /// Runs a closure on a member, unless the member has restarted in the meantime.
     case call(MemberID, Int, (Host) -> Void)
     case start(MemberID)
     case client(Int)
@@ -215,13 +215,13 @@ final class World {
     }
 
     func isDurable(_ member: MemberID, _ index: LogIndex, _ term: Term) -> Bool {
-        // The member's acknowledgement was given and counts. That it has lost the entry is why it is silent.
+        // The acknowledgement of a rolled-back member still counts; losing the entry is the reason why it is fenced.
         host(member).isForgetful || host(member).disk.holds(index: index, term: term)
     }
 
-    // MARK: - What members do
+    // MARK: - Member callbacks
 
-    /// Whether this is the moment in which a member dies: asked between any two things that it does.
+    /// Randomly crashes the member, and returns whether it did. Called between any two of its actions.
     func dies(_ host: Host) -> Bool {
         guard plan.diesInTurns, isFaulty, random.chance(1, in: 10_000) else { return false }
         crash(host)
@@ -234,7 +234,7 @@ final class World {
         if case .termBegan = result.effect, host(member).node?.leadsForSure ?? false { leases.promotedAt = now }
     }
 
-    // MARK: - The end
+    // MARK: - Final checks
 
     var leader: Host? {
         hosts.filter { $0.node?.raft.isLeader ?? false }.max { $0.node!.raft.term < $1.node!.raft.term }
@@ -263,7 +263,7 @@ final class World {
         for member in leader.node!.raft.confState.members where host(member).applied < target {
             fail("no progress: \(member) has applied \(host(member).applied) of \(target)")
         }
-        // A removed member that nobody has told so knows nothing of what comes after.
+        // Skip watchers on removed members: one that never learned of its removal receives no later changes.
         for watcher in watchers where leader.node!.raft.confState.contains(watcher.host) {
             watcher.checkHeard(through: targetRevision, history)
         }
@@ -279,7 +279,7 @@ final class World {
 
     func fail(_ what: String) -> Never { Report.fail("at \(now) us: \(what)") }
 
-    // MARK: - Telling
+    // MARK: - Logging
 
     func log(_ id: MemberID, _ what: @autoclosure () -> String) {
         if isVerbose { note("\(id) \(what())") }

@@ -11,11 +11,11 @@ final class CallLine: Line {
     private var maker: CallMaker
     private var pipe = Pipe()
     private var next: UInt32 = 1
-    /// The open calls, oldest first. Those that do not end by themselves are ended when others need their places.
+    /// The open calls, oldest first. Calls that do not finish are cancelled when the limit is reached.
     private var open: [UInt32] = []
     private var room = 0
     private var unacknowledged = 0
-    /// Since when there has been no room for another call; 0 when there is.
+    /// When the limit of open calls was reached; 0 while below it.
     private var filled: UInt64 = 0
     private(set) var sent: UInt64 = 0
     private(set) var answered: UInt64 = 0
@@ -43,7 +43,7 @@ final class CallLine: Line {
         while isConnected, pipe.output.count < CallLine.pendingBytesMax, room > 20_000 {
             if open.count >= CallLine.openMax {
                 if filled == 0 { filled = now }
-                // Ends half of the waiting calls at once to make room for others.
+                // Cancel the older half of the open calls, so that new ones can start.
                 guard now &- filled > CallLine.patience else { return }
                 filled = 0
                 for stream in open.prefix(CallLine.openMax / 2) { frame(3, 0, stream, [0, 0, 0, 8]) }

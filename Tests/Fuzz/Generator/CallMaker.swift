@@ -5,7 +5,7 @@ import Protobuf
 import TestSupport
 
 struct FuzzCall {
-    /// The fields of the request, as HTTP/2 compresses them without its tables.
+    /// The request headers, HPACK-encoded without the dynamic table.
     var head: [UInt8]
     var messages: [[UInt8]]
     /// Whether the client sends nothing more.
@@ -54,7 +54,7 @@ struct CallMaker {
         return tokens[Int.random(in: 0..<tokens.count, using: &maker.random)]
     }
 
-    /// Random alarms have to be ended again, because an alarm makes the server refuse nearly everything.
+    /// Random alarms must be disarmed again, because an alarm makes the server reject nearly everything.
     private mutating func disarm() -> FuzzCall {
         let alarm = AlarmRequest(
             action: .deactivate, memberID: UInt64.random(in: 0...3, using: &maker.random),
@@ -63,7 +63,7 @@ struct CallMaker {
     }
 
     private mutating func head(_ path: String, token: String?) -> [UInt8] {
-        // :method POST, :scheme http, and literals that no table keeps.
+        // :method POST, :scheme http, and then literals without indexing.
         var bytes: [UInt8] = [0x83, 0x86]
         func field(_ name: String, _ value: String) {
             bytes.append(0)

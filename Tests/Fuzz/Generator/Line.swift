@@ -1,4 +1,4 @@
-// One connection to a member. It is opened again whenever the member closes it, which the member may do after what it was sent.
+// One connection to a member. The member may close it in response to invalid input; it is then reopened.
 
 import Glibc
 import Primitives
@@ -31,13 +31,13 @@ protocol Line: AnyObject {
     func work(now: UInt64)
 }
 
-/// The socket of a line, with one buffer to send from and one to receive into.
+/// A non-blocking socket with a send buffer and a receive buffer.
 struct Pipe {
     private(set) var descriptor: Int32 = -1
     var output: [UInt8] = []
     var input: [UInt8] = []
 
-    /// Tries for ten seconds. A member may be short of room for a moment, but it must not be gone.
+    /// Retries for ten seconds. A member may refuse connections briefly, but it must not have crashed.
     mutating func connect(_ address: Address) -> Bool {
         close()
         for _ in 0..<500 {
@@ -68,7 +68,7 @@ struct Pipe {
         input = []
     }
 
-    /// False when the other side has ended.
+    /// Writes and reads once. Returns false if the connection was closed.
     mutating func work() -> Bool {
         if !output.isEmpty {
             let count = unsafe output.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress!, $0.count) }

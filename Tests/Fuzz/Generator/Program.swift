@@ -1,5 +1,5 @@
-// covey-fuzz: sends the members of a running cluster everything that a client, a script or a stranger might send, as fast as one
-// thread can. Tests/Fuzz/cluster.py starts the cluster and this program, and checks afterwards that everything is still right.
+// covey-fuzz: sends the members of a running cluster anything that a client, a script or an attacker might send, as fast as one thread can.
+// Tests/Fuzz/cluster.py starts the cluster and covey-fuzz, and verifies the cluster's consistency afterwards.
 //
 //     covey-fuzz --seed 1 --seconds 10 --members 127.0.0.1:2379,... [--peers 127.0.0.1:2380,...] [--cluster ID --ids ID,...]
 //                [--token T]...  [--calls N]  [--without /Method,...]
@@ -23,7 +23,7 @@ import TestSupport
         func number(_ name: String) -> UInt64? { options[name]?.last.flatMap { UInt64($0) } }
         let members = list("--members").compactMap(Address.init)
         guard !members.isEmpty else {
-            print("covey-fuzz: --members says where the members' clients connect, as HOST:PORT,HOST:PORT")
+            print("covey-fuzz: --members is required: the members' client addresses, as HOST:PORT,HOST:PORT")
             exit(2)
         }
         let seed = number("--seed") ?? UInt64.random(in: 0...UInt64(UInt32.max))

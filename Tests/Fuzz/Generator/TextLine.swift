@@ -1,5 +1,5 @@
-// HTTP/1.1 requests to the JSON gateway and to the members' port, sent one behind the other. Answers are counted by their first
-// words. A connection whose answer does not end is opened again.
+// Pipelined HTTP/1.1 requests to the JSON gateway and the peer port. Responses are counted by their status lines. A connection whose
+// response does not finish is reopened.
 
 import JSON
 import Primitives
@@ -63,7 +63,7 @@ final class TextLine: Line {
             if pipe.input[place + mark.count] == 0x32 { succeeded += 1 }
             if open > 0 { open -= 1 }
         }
-        // The rest may be the beginning of the next one, so it is kept.
+        // Keep the tail, because it may be the start of the next status line.
         pipe.input.removeSubrange(..<max(min(at, pipe.input.count), pipe.input.count - 12))
         if !goesOn { pipe.close() }
     }
@@ -120,8 +120,8 @@ struct GatewayMaker: TextMaker {
     }
 }
 
-/// What a stranger might send to the members' port, including proposals like those that members forward. Messages about terms and
-/// logs are left out, because whoever can send those is a member as far as the others can tell.
+/// Generates what an unauthenticated client might send to the peer port, including proposals like those that members forward. Raft vote and
+/// append messages are omitted, because anyone who can send those is indistinguishable from a member.
 struct PeerMaker: TextMaker {
     private var maker: MessageMaker
     private let cluster: UInt64

@@ -1,5 +1,5 @@
-// The program that crash tests kill: a member reduced to its storage. It recovers, checks that everything acknowledged before is
-// there, then writes and acknowledges (on standard output) until it is killed.
+// The process that the crash tests kill: a member reduced to its storage. It recovers, checks that everything acknowledged earlier is
+// present, then writes and acknowledges (on standard output) until it is killed.
 //
 //   covey-crash DIRECTORY SEED ACKNOWLEDGED
 //
@@ -60,7 +60,7 @@ func say(_ line: String, to descriptor: Int32 = 1) {
     _ = unsafe bytes.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
 }
 
-/// What entry `index` holds.
+/// The payload of entry `index`.
 func entryData(_ index: LogIndex) -> Bytes {
     var random = SeededRandom(seed: index)
     let count = random.chance(1, in: 20) ? 3000 : Int.random(in: 0...200, using: &random)

@@ -1,9 +1,9 @@
-// Parses inventories in tests as the program does.
+// Parses inventories in tests as covey does.
 
 import Inventory
 import Operations
 
-/// The lines that a person would see.
+/// The warnings or errors that a user would see for this inventory.
 package func complaints(_ yaml: String) -> [String] {
     do { return try InventoryFile.parse(Array(yaml.utf8), "c.yaml").warnings.map { $0.line(file: "c.yaml") } } catch {
         return error.lines
@@ -22,7 +22,7 @@ package let threeHosts = """
 
     """
 
-/// The same with more below `spec`.
+/// `threeHosts` with additional lines under `spec`.
 package func threeHosts(_ more: String) -> String { threeHosts + "  " + more + "\n" }
 
 /// Three members on this machine.

@@ -1,5 +1,5 @@
-// Some tests could go on for ever: random operations, damage to every byte. CI does all of them (THOROUGH=true). Who waits for
-// `make check` gets a part, and another part each time. A test that fails names the value or the seed it failed with.
+// Scales open-ended tests, such as random operations or damage to every byte. CI runs them in full (THOROUGH=true); `make check` runs a
+// different sample each time. A failing test reports its value or seed.
 
 import Primitives
 
@@ -8,7 +8,7 @@ package enum Effort {
 
     package static func count(_ all: Int, quickly few: Int) -> Int { isThorough ? all : few }
 
-    /// All of `values`, or every so-many-th of them, beginning at random.
+    /// All of `values`, or in a quick run every `step`-th one from a random offset.
     package static func some(_ values: Range<Int>, quicklyEvery step: Int) -> [Int] {
         isThorough ? Array(values) : Array(stride(from: values.lowerBound + Int.random(in: 0..<step), to: values.upperBound, by: step))
     }

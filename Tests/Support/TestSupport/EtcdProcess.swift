@@ -70,7 +70,7 @@ package final class EtcdProcess: @unchecked Sendable {
         }
     }
 
-    /// Starts the member without waiting for it, because it needs others before it can answer.
+    /// Starts the member without waiting for it, because it cannot respond until other members are up.
     package func launched() -> EtcdProcess {
         launch()
         return self
@@ -132,7 +132,7 @@ package final class EtcdProcess: @unchecked Sendable {
     }
 }
 
-/// A new folder of our own, where TMPDIR says or under /tmp.
+/// Creates a temporary directory under TMPDIR or /tmp.
 package func temporaryFolder(_ name: String) -> String {
     let parent = RealTools.environment("TMPDIR") ?? "/tmp"
     var template = Array("\(parent)/covey-\(name)-XXXXXX".utf8CString)

@@ -1,4 +1,4 @@
-// Compares files that other programs parse with what is written now. REWRITE_GOLDEN=1 writes them anew, for review as a diff.
+// Compares output that other tools parse with golden files. REWRITE_GOLDEN=1 rewrites the files, for review as a diff.
 
 import Glibc
 
@@ -6,7 +6,7 @@ package enum Golden {
     /// Nil when the file has this text.
     package static func difference(_ path: String, _ text: String) -> String? {
         if RealTools.environment("REWRITE_GOLDEN") == "1" { return write(text, to: path) ? nil : "\(path) cannot be written" }
-        return read(path) == text ? nil : "\(path) differs; run the tests with REWRITE_GOLDEN=1 and look at the diff"
+        return read(path) == text ? nil : "\(path) differs; run the tests with REWRITE_GOLDEN=1 and review the diff"
     }
 
     private static func write(_ text: String, to path: String) -> Bool {

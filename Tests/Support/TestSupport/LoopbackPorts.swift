@@ -6,7 +6,7 @@ import Linux
 
 private let handedOut = Mutex<Set<Int>>([])
 
-/// Ports of the loopback nobody listens on now; no two are the same in the life of this process.
+/// Returns unused loopback ports. No port is returned twice by this process.
 package func freePorts(_ count: Int) -> [Int] { (0..<count).map { _ in freePort() } }
 
 package func freePort() -> Int {

@@ -1,5 +1,5 @@
-// Makes messages for tests that try to crash a member: complete ones built from descriptors, slightly broken ones, and noise. Keys,
-// names and numbers come from small sets, so that requests meet what others have left behind.
+// Generates messages for tests that try to crash a member: valid ones built from descriptors, slightly corrupted ones, and noise. Keys,
+// names and numbers come from small sets, so that requests hit state that earlier ones created.
 
 import Primitives
 import Protobuf
@@ -8,7 +8,7 @@ package struct MessageMaker {
     package var random: SeededRandom
     /// For fields with bytes or text.
     package var words: [[UInt8]]
-    /// Messages inside each other, at most.
+    /// The maximum nesting depth of messages.
     package var depthMax = 5
 
     private static let numbers: [UInt64] = [

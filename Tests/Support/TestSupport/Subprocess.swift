@@ -1,4 +1,4 @@
-// Runs other programs in tests, waits for them, and keeps their output.
+// Runs a command in tests, waits for it, and captures its output.
 
 import Glibc
 import Linux
@@ -7,7 +7,7 @@ package struct Subprocess {
     package var status: Int32
     package var output: String
 
-    /// Runs a program until it ends. `output` contains standard output and error together. A status of 128 + n means signal n.
+    /// Runs a command to completion. `output` contains standard output and error together. A status of 128 + n means signal n.
     package static func run(_ program: String, _ arguments: [String], environment: [String: String] = [:]) -> Subprocess {
         var ends: [Int32] = [0, 0]
         guard pipe(&ends) == 0 else { return Subprocess(status: 127, output: "pipe: errno \(errno)") }
@@ -35,7 +35,7 @@ package struct Subprocess {
         return Subprocess(status: code, output: String(decoding: bytes, as: UTF8.self))
     }
 
-    /// The same for tests that are tasks, so that none of their threads waits.
+    /// Like `run`, for async tests, without blocking a thread of the cooperative pool.
     package static func finished(_ program: String, _ arguments: [String]) async -> Subprocess {
         await withCheckedContinuation { done in
             BackgroundThread(name: "subprocess") { done.resume(returning: run(program, arguments)) }.detach()

@@ -11,10 +11,10 @@ package func eventually(seconds: Int = 120, _ condition: () throws -> Bool) reth
     return try condition()
 }
 
-/// For tests whose subject is time itself: that nothing happens while it passes.
+/// Sleeps. Only for tests that verify that nothing happens during a period of time.
 package func letTimePass(milliseconds: UInt32) { usleep(milliseconds * 1_000) }
 
-/// The same for tests that are tasks: the thread is free meanwhile, which others may need to make the condition true.
+/// Like `eventually`, for async tests. It suspends instead of blocking, because other tasks may need the thread.
 package func comesTrue(seconds: Int = 120, _ condition: () async throws -> Bool) async rethrows -> Bool {
     for _ in 0..<(seconds * 500) {
         if try await condition() { return true }

@@ -15,12 +15,12 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
 }
 
 @Suite(.serialized, inTime) struct DeadlineTests {
-    @Test func `a call that is not answered ends at its deadline, at both ends`() async throws {
+    @Test func `a call without a response ends at its deadline on client and server`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
         defer { client.close() }
-        // Connected before the time begins to run: the call must reach the server in any case.
+        // Connect before the deadline starts, so that the call is certain to reach the server.
         _ = try await client.kv.put(PutRequest(key: [1]))
         server.plan(RPC.KV.range, [.silence])
         let error = await #expect(throws: ClientError.self) {
@@ -32,7 +32,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(await comesTrue { server.with { $0.cancelled } == 1 })
     }
 
-    @Test func `a port where nobody listens is a deadline exceeded that says why`() async throws {
+    @Test func `a closed port gives deadlineExceeded with the connection error as detail`() async throws {
         let port = freePort()
         let client = try client("127.0.0.1:\(port)")
         defer { client.close() }
@@ -60,7 +60,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         ("nowhere.invalid:1", "lookup nowhere.invalid"), ("127.0.0.1", "missing port in address"),
         ("unix:///nonexistent/socket", "connect: no such file or directory"),
     ])
-    func `endpoints that lead nowhere say so`(_ endpoint: String, _ text: String) async throws {
+    func `unusable endpoints report the cause`(_ endpoint: String, _ text: String) async throws {
         let client = try client(endpoint)
         defer { client.close() }
         let error = await #expect(throws: ClientError.self) {
@@ -70,7 +70,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(error?.detail.contains(text) == true, "\(error!.detail)")
     }
 
-    @Test func `a port that accepts and says nothing is no server`() async throws {
+    @Test func `a port that accepts but sends nothing never becomes ready`() async throws {
         let listener = SilentListener()
         let client = try client("127.0.0.1:\(listener.port)") {
             $0.timeout = nil
@@ -83,7 +83,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         withExtendedLifetime(listener) {}
     }
 
-    @Test func `repeated failures end at the deadline and tell the last one`() async throws {
+    @Test func `repeated failures end at the deadline and report the last one`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
@@ -95,7 +95,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         }
         #expect(error?.status == EtcdError.contextDeadlineExceeded)
         #expect(error?.detail == "etcdserver: no leader")
-        // More than once, and not without pauses.
+        // The call was retried, with backoff.
         #expect((3...40).contains(server.calls(RPC.KV.range)))
     }
 }
@@ -144,7 +144,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         _ = try await client.kv.range(RangeRequest(key: [1]))
     }
 
-    @Test func `a task that is cancelled already calls nobody`() async throws {
+    @Test func `an already cancelled task sends no request`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
@@ -159,7 +159,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(server.calls(RPC.KV.put) == 0)
     }
 
-    @Test func `closing the client ends what waits, and what comes later`() async throws {
+    @Test func `closing the client fails pending and later calls`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
@@ -181,7 +181,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         }
     }
 
-    @Test func `a stream that nobody holds is ended`() async throws {
+    @Test func `releasing a stream cancels it`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
@@ -196,7 +196,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
 }
 
 @Suite(.serialized, inTime) struct SizeTests {
-    @Test func `messages of many windows pass both ways`() async throws {
+    @Test func `messages larger than the window pass in both directions`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.sendBytesMax = 64 << 20 }
@@ -208,7 +208,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(answer.kvs[0].value.count == 24 << 20)
     }
 
-    @Test func `too long a request is not sent`() async throws {
+    @Test func `an oversized request is not sent`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.sendBytesMax = 1000 }
@@ -220,7 +220,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(server.calls(RPC.KV.put) == 0)
     }
 
-    @Test func `too long an answer is refused at its header`() async throws {
+    @Test func `an oversized response is rejected at its header`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.receiveBytesMax = 1000 }
@@ -247,7 +247,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         let stream = client.maintenance.snapshot(SnapshotRequest())
         var count = 0
         if try await stream.next() != nil { count += 1 }
-        // It stands still when what is on its way fills the windows, far below 64 MB.
+        // The server stalls once the flow-control windows are full, far below 64 MB.
         var last = -1
         while last != server.with({ $0.streamed }) {
             last = server.with { $0.streamed }
@@ -261,7 +261,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(count == 640)
     }
 
-    @Test func `both sides of a stream talk, and the end is heard`() async throws {
+    @Test func `a bidirectional stream exchanges messages and reports its end`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint)
@@ -284,7 +284,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         let stream = client.watches.open()
         try await stream.send(WatchRequest())
         _ = try await stream.next()
-        // Some of them fit what the server lets in unread, not all.
+        // Some messages fit into the server's window, but not all.
         let create = WatchRequest(
             requestUnion: .createRequest(WatchCreateRequest(key: [UInt8](repeating: 1, count: 100_000))))
         let written = Counter()
@@ -326,7 +326,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect(server.calls(RPC.KV.put) == 102)
     }
 
-    @Test func `a server that accepts no token is not asked for ever`() async throws {
+    @Test func `authentication is retried only a limited number of times`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) { $0.credentials = .init(user: "root", password: "x") }
@@ -373,7 +373,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
 }
 
 @Suite(.serialized, inTime) struct ConnectionTests {
-    @Test func `a server that wants fewer probes gets fewer`() async throws {
+    @Test func `too_many_pings increases the keep-alive interval`() async throws {
         let server = ScriptedServer(pingIntervalMin: 1_000_000_000)
         defer { server.stop() }
         let client = try client(server.endpoint) {
@@ -382,7 +382,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
             $0.reconnectDelay = .milliseconds(1) ... .milliseconds(20)
         }
         defer { client.close() }
-        // A call that hangs keeps the probes going; each GOAWAY ends it and doubles the interval.
+        // A hanging call keeps the pings going; each GOAWAY ends it and doubles the interval.
         var refusals = 0
         while true {
             server.plan(RPC.KV.put, [.silence])
@@ -397,7 +397,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         #expect((2...8).contains(refusals))
     }
 
-    @Test func `a server that fell silent is noticed by keep-alive`() async throws {
+    @Test func `keep-alive detects an unresponsive server`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client(server.endpoint) {
@@ -416,7 +416,7 @@ private func client(_ endpoint: String, _ change: (inout ClientConfiguration) ->
         _ = try await client.kv.range(RangeRequest(key: [1]))
     }
 
-    @Test func `a socket in the file system is an endpoint`() async throws {
+    @Test func `a Unix socket works as an endpoint`() async throws {
         let folder = temporaryFolder("client")
         let path = folder + "/socket"
         let server = ScriptedServer(path: path)

@@ -13,7 +13,7 @@ func write(_ bytes: [UInt8], to path: String) throws { try KeyFile.write(bytes, 
 
 private let program = (RealTools.etcd35 ?? "") + "/etcd"
 
-/// A certificate authority, a server's certificate and a client's in a folder.
+/// Writes a CA, a server certificate and a client certificate into a directory.
 private func certificates(_ folder: String) throws {
     let now = Int64(time(nil))
     let authority = try CertificateAuthority.create(name: "test", now: now, validitySeconds: 86400)
@@ -46,7 +46,7 @@ private func certificates(_ folder: String) throws {
         try await client.put("tls", value)
         #expect(try await client.get("tls")?.value == value)
 
-        // By name: the resolver's first address may be one nobody listens on.
+        // Connect by name: the first resolved address may have no listener.
         configuration.endpoints = ["https://localhost:\(server.clientPort)"]
         #expect(try await Client(configuration).get("tls")?.value == value)
 
@@ -130,18 +130,18 @@ private func certificates(_ folder: String) throws {
         var leader = 0
         for (i, member) in members.enumerated() where try await client.status(of: member.endpoint).isLeader { leader = i }
 
-        // One that only follows: nothing is lost, not even a moment of writing.
+        // Kill a follower: no data is lost, and writes continue.
         let follower = (leader + 1) % 3
         await members[follower].kill()
         for i in 0..<50 {
-            // A put in flight on the dead connection may be reported as unknown; it is the caller's to repeat.
+            // A put in flight on the dead connection may have an unknown outcome; the caller must retry it.
             while (try? await client.put("k", "\(i)")) == nil {}
             #expect(try await client.get("k")?.value.text == "\(i)")
         }
         await members[follower].start()
         #expect(await comesTrue(seconds: 120) { (try? await client.status(of: members[follower].endpoint).leaderID) ?? 0 != 0 })
 
-        // The leader: reads wait for the next one by being repeated.
+        // Kill the leader: reads are retried until the next one is elected.
         let watch = try await client.watch(.key("k"))
         await members[leader].kill()
         #expect(try await client.get("k")?.value == "49")
@@ -152,7 +152,7 @@ private func certificates(_ folder: String) throws {
         #expect(try await client.members().count == 3)
     }
 
-    @Test func `3.4 understands us too`() async throws {
+    @Test func `the client works with etcd 3.4`() async throws {
         guard let old = RealTools.etcd34Server else { return }
         let server = await EtcdProcess(old, ["--enable-v2=false"]).start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))

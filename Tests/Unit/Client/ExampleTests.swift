@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct ExampleTests {
-    @Test func `the examples do what they say`() async throws {
+    @Test func `the documentation examples work`() async throws {
         let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         try await client.put("greeting", "hello")
@@ -76,7 +76,7 @@ import Testing
                 missing.append(line)
             }
         }
-        // Where the cluster is differs.
+        // Only the endpoint differs.
         #expect(missing == ["let client = try Client(ClientConfiguration(endpoints: [\"127.0.0.1:2379\"]))"])
     }
 }

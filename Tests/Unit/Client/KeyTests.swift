@@ -1,4 +1,4 @@
-// Reading and writing keys as programs do, against a real etcd.
+// Reads and writes keys through the public API, against a real etcd.
 
 import CoveyClient
 import TestSupport
@@ -20,7 +20,7 @@ import Testing
         #expect(try await client.get("keys/a") == nil)
     }
 
-    @Test func `ranges mean what they say`() async throws {
+    @Test func `key ranges select the right keys`() async throws {
         let client = try await SharedEtcd.client()
         for name in ["r/a", "r/b", "r/b/1", "r/c", "r0"] { try await client.put(Blob(name), "x") }
         func keys(_ range: KeyRange) async throws -> [String] {
@@ -38,7 +38,7 @@ import Testing
         #expect(gone.count == 4 && gone.previous.map(\.key) == ["r/a", "r/b", "r/b/1", "r/c"])
     }
 
-    @Test func `a prefix of highest bytes ends where the keys do`() {
+    @Test func `a prefix of 0xff bytes extends to the end of the key space`() {
         #expect(KeyRange.prefix(Blob([1, 255, 255])) == .from(Blob([1, 255, 255]), upTo: Blob([2])))
         #expect(KeyRange.prefix(Blob([255, 255])) == .from(Blob([255, 255])))
         #expect(KeyRange.prefix("") == .all)

@@ -7,7 +7,7 @@ import TestSupport
 import Testing
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct LeaseTests {
-    @Test func `a lease that is kept outlives its time, and ends when it is let go of`() async throws {
+    @Test func `a kept-alive lease outlives its TTL and expires once released`() async throws {
         let client = try await SharedEtcd.client()
         var lease: Lease? = try await client.grantLease(ttl: .seconds(6))
         let id = lease!.id
@@ -21,7 +21,7 @@ import Testing
         #expect(try await comesTrue { try await client.get("lease/kept") == nil })
     }
 
-    @Test func `a lease that is not kept ends, and says so`() async throws {
+    @Test func `a lease without keep-alive expires and reports it`() async throws {
         let client = try await SharedEtcd.client()
         let lease = try await client.grantLease(ttl: .seconds(5), keptAlive: false)
         #expect(try await lease.renew() == .seconds(5))
@@ -68,7 +68,7 @@ import Testing
     @Test func `waiting for a lease's end can be cancelled`() async throws {
         let client = try await SharedEtcd.client()
         let lease = try await client.grantLease(ttl: .seconds(30))
-        // Many, and from a thread of its own, so that some are cancelled in the middle of beginning to wait.
+        // Use many waiters and a separate thread, so that some are cancelled just as they start to wait.
         let begun = BlockingQueue<(Int, Counter, Task<Void, any Error>)>()
         let canceller = BackgroundThread(name: "canceller") {
             while let waiters = begun.takeAll() {
@@ -133,7 +133,7 @@ import Testing
         try await next.unlock()
     }
 
-    @Test func `who loses the lock is stopped`() async throws {
+    @Test func `losing the lock cancels the body`() async throws {
         let client = try await SharedEtcd.client()
         let error = await #expect(throws: ClientError.self) {
             try await client.withLock("lock/three", ttl: .seconds(6)) { lock in
@@ -145,14 +145,14 @@ import Testing
         #expect(error?.message == "mutex: session is expired")
     }
 
-    @Test func `an error of the body is the caller's, and the lock is free`() async throws {
+    @Test func `an error from the body is rethrown and releases the lock`() async throws {
         struct Mine: Error {}
         let client = try await SharedEtcd.client()
         await #expect(throws: Mine.self) { try await client.withLock("lock/four") { _ in throw Mine() } }
         try await client.lock("lock/four", timeout: .seconds(10)).unlock()
     }
 
-    @Test func `an election has one leader, and others see who`() async throws {
+    @Test func `an election has one leader, visible to other clients`() async throws {
         let client = try await SharedEtcd.client()
         #expect(try await client.leader(of: "election/one") == nil)
         let first = try await client.campaign(in: "election/one", value: "a")

@@ -19,7 +19,7 @@ enum SharedEtcd {
 
 let hasEtcd = RealTools.required(RealTools.etcd35)
 
-/// A client waits for its server for as long as it takes; with one that has fallen, a test would never end.
+/// A client waits indefinitely for its server, so a test would hang if the server had crashed.
 let inTime: TimeLimitTrait = .timeLimit(.minutes(5))
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct RealEtcdTests {

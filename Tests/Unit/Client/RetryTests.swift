@@ -1,4 +1,4 @@
-// Which calls are repeated, and at which endpoint.
+// Which calls are retried, and on which endpoint.
 
 import CoveyClient
 import GRPC
@@ -14,7 +14,7 @@ private func client(_ servers: [ScriptedServer], _ change: (inout ClientConfigur
     return try Client(configuration)
 }
 
-/// A client connects to its servers one after the other, and until then it uses those that it has.
+/// Waits until the client is connected to all servers. Until then it uses only those that are connected.
 private func untilConnected(_ client: Client, to servers: [ScriptedServer]) async throws {
     var members = Set<UInt64>()
     while members.count < servers.count { members.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
@@ -24,7 +24,7 @@ private let writing = TxnRequest(success: [RequestOp(request: .requestPut(PutReq
 private let reading = TxnRequest(success: [RequestOp(request: .requestRange(RangeRequest(key: [1])))])
 
 @Suite(.serialized, inTime) struct RetryTests {
-    @Test func `a read is repeated when a server is unavailable`() async throws {
+    @Test func `a read is retried when a server is unavailable`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -34,7 +34,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(server.calls(RPC.KV.range) == 3)
     }
 
-    @Test func `a change that a server refused is not repeated`() async throws {
+    @Test func `a write that a server rejected is not retried`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -45,7 +45,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(server.calls(RPC.KV.put) == 1)
     }
 
-    @Test func `a change that met a change of users is repeated by who has only a certificate`() async throws {
+    @Test func `a certificate-only client retries a write after an auth revision change`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -55,7 +55,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(server.calls(RPC.KV.put) == 3)
     }
 
-    @Test func `what a learner refuses is asked of another member, changes too`() async throws {
+    @Test func `reads and writes that a learner rejects are retried on another member`() async throws {
         let servers = [ScriptedServer(), ScriptedServer()]
         defer { for server in servers { server.stop() } }
         let client = try client(servers)
@@ -66,7 +66,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(servers.map { $0.calls(RPC.KV.put) }.sorted() == [1, 2])
     }
 
-    @Test func `a learner's refusal is told where there is nobody else to ask`() async throws {
+    @Test func `a learner's rejection is returned if there is no other endpoint`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -76,7 +76,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(error?.status == EtcdError.notSupportedForLearner)
     }
 
-    @Test func `a transaction is repeated only when it just reads`() async throws {
+    @Test func `only read-only transactions are retried`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -90,7 +90,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(server.calls(RPC.KV.txn) == 3)
     }
 
-    @Test func `other failures are not repeated`() async throws {
+    @Test func `other failures are not retried`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -103,7 +103,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(server.calls(RPC.KV.range) == 4)
     }
 
-    @Test func `a lost connection repeats reads and fails changes`() async throws {
+    @Test func `a lost connection retries reads and fails writes`() async throws {
         let server = ScriptedServer()
         defer { server.stop() }
         let client = try client([server])
@@ -130,7 +130,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
             let answer = try await client.kv.range(RangeRequest(key: [1]))
             #expect(answer.header!.memberId == servers[1].memberID)
         }
-        // Round robin: the first call may have been the other one's turn.
+        // Round robin: the first call may have gone to the other server.
         #expect((9...10).contains(servers[0].calls(RPC.KV.range) - before))
     }
 
@@ -144,14 +144,14 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(servers.map { $0.calls(RPC.KV.put) } == [10, 10, 10])
     }
 
-    @Test func `a server that does not serve is left alone`() async throws {
+    @Test func `a server that reports NOT_SERVING is avoided`() async throws {
         let servers = [ScriptedServer(), ScriptedServer(), ScriptedServer()]
         defer { for server in servers { server.stop() } }
         servers[1].with { $0.isServing = false }
         let client = try client(servers)
         defer { client.close() }
         var answered = Set<UInt64>()
-        // Until all have said how they are, what the sick one said has arrived, and both others are in use.
+        // Wait until all health statuses have arrived and both healthy servers are in use.
         while servers.contains(where: { $0.calls(RPC.Health.watch) == 0 }) || answered != [servers[0].memberID, servers[2].memberID] {
             answered = []
             for _ in 0..<6 { answered.insert(try await client.kv.range(RangeRequest(key: [1])).header!.memberId) }
@@ -191,7 +191,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         }
         await servers[0].drain()
         writers.cancel()
-        // The last one may have been cancelled in flight; every other put must have been answered.
+        // The last put may have been cancelled in flight; every other one must have succeeded.
         let result = await writers.result
         if case .failure(let error) = result { #expect((error as? ClientError)?.isCancelled == true, "\(error)") }
     }
@@ -244,7 +244,7 @@ private let reading = TxnRequest(success: [RequestOp(request: .requestRange(Rang
         #expect(RetryRules.isSafe(method, RangeRequest()) == isSafe)
     }
 
-    @Test func `alarms and transactions are judged by what they ask`() {
+    @Test func `idempotence of alarms and transactions depends on the request`() {
         #expect(RetryRules.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .get)))
         #expect(!RetryRules.isSafe(RPC.Maintenance.alarm, AlarmRequest(action: .deactivate)))
         #expect(RetryRules.isSafe(RPC.KV.txn, TxnRequest()))

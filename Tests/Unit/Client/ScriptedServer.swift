@@ -17,18 +17,18 @@ private struct OnItsThread<T>: @unchecked Sendable {
 final class ScriptedServer: Sendable {
     enum Step: Sendable {
         case fail(GRPCStatus)
-        /// Takes the request and never answers.
+        /// Accepts the request and never responds.
         case silence
-        /// Closes the connection instead of answering.
+        /// Closes the connection instead of responding.
         case hangUp
     }
 
-    /// What to do, and what was seen.
+    /// The planned behaviour, and a record of the requests received.
     struct Script: Sendable {
-        /// For the next calls of a method; then it answers.
+        /// The steps for the next calls of each method. After them, calls succeed.
         var steps: [String: [Step]] = [:]
         var calls: [String: Int] = [:]
-        /// Of the last call.
+        /// The `:authority` of the last call.
         var authority = ""
         var timeouts: [String] = []
         var cancelled = 0
@@ -42,7 +42,7 @@ final class ScriptedServer: Sendable {
         var tokensGiven = 0
     }
 
-    /// Shared with the server's thread, and whole before that thread takes the first connection.
+    /// State shared with the server's thread. It is fully initialized before that thread accepts a connection.
     final class Board: Sendable {
         private static let member = Atomic<UInt64>(1)
         let script = Mutex(Script())
@@ -115,7 +115,7 @@ final class ScriptedServer: Sendable {
         thread.join()
     }
 
-    /// Tells clients to go, and waits until they have.
+    /// Shuts down gracefully, and waits until the clients have disconnected.
     func drain() async {
         await withCheckedContinuation { done in
             mailbox.post { [server, listener] in
@@ -125,7 +125,7 @@ final class ScriptedServer: Sendable {
         }
     }
 
-    /// The server's thread does nothing while `body` runs: as a machine that has lost power.
+    /// Blocks the server's thread while `body` runs, like a machine that has lost power.
     func frozen<R>(_ body: () async throws -> R) async rethrows -> R {
         let thaw = BlockingQueue<Void>()
         mailbox.post { _ = thaw.takeAll() }
@@ -190,7 +190,7 @@ private final class Core: CallObserver {
     func cancelled(_ call: Call) { owner.with { $0.cancelled += 1 } }
 }
 
-/// Sends as many messages as the script says, but never more than the client takes.
+/// Sends the scripted number of messages, respecting backpressure.
 private final class Pieces: StreamHandler {
     private let core: Core
     private let call: Call
@@ -219,7 +219,7 @@ private final class Pieces: StreamHandler {
     }
 }
 
-/// Answers each message with its size as a watch id.
+/// Responds to each message with its size as the watch ID.
 private final class Echo: StreamHandler {
     private let core: Core
     private let call: Call

@@ -17,7 +17,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
 }
 
 @Suite(.serialized, .enabled(if: hasEtcd), inTime) struct WatchTests {
-    @Test func `every change from the call on is told, in order`() async throws {
+    @Test func `every change after the call is reported in order`() async throws {
         let client = try await SharedEtcd.client()
         let watch = try await client.watch(.prefix("watch/1/"), options: .init(previous: true))
         try await client.put("watch/1/a", "1")
@@ -53,7 +53,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         _ = try await client.transaction().then((0..<20).map { .put("watch/3/\(100 + $0)", $0 < 3 ? "small" : "tiny") }).commit()
         guard case .changes(let one)? = try await watch.next() else { return #expect(Bool(false)) }
         #expect(one.count == 20)
-        // Separate writes, read late: etcd batches them into one answer of 30 MB and cuts that.
+        // Separate writes that are read late: etcd batches them into one 30 MB response and fragments it.
         let start = try await client.put("watch/3/x", "begin").revision
         for i in 0..<20 { try await client.put("watch/3/\(i)", big) }
         let late = try await client.watch(.prefix("watch/3/"), from: start)
@@ -62,7 +62,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         #expect(seen == 21)
     }
 
-    @Test func `a cancelled reader ends, the server is told`() async throws {
+    @Test func `cancelling the reader ends the watch on the server`() async throws {
         let client = try await SharedEtcd.client()
         let watch = try await client.watch(.key("watch/4"))
         let reader = Task { try await watch.next() }
@@ -71,7 +71,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         #expect(error?.isCancelled == true)
     }
 
-    @Test func `a watch nobody can open says why in time`() async throws {
+    @Test func `a watch that cannot be opened times out with the cause`() async throws {
         let client = try Client(ClientConfiguration(endpoints: ["127.0.0.1:\(freePort())"]))
         let error = await #expect(throws: ClientError.self) {
             try await client.watch(.key("a"), timeout: .milliseconds(200))
@@ -102,7 +102,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         #expect(try await client.get("w")?.version == Int64(seen.count + 1))
     }
 
-    @Test func `a watch tells of a gap and goes on behind it`() async throws {
+    @Test func `a watch reports a gap and resumes after it`() async throws {
         let server = await EtcdProcess(RealTools.etcd35! + "/etcd").start()
         let client = try Client(ClientConfiguration(endpoints: [server.endpoint]))
         for i in 0..<10 { try await client.put("g", "\(i)") }
@@ -114,7 +114,7 @@ private func values(_ watch: Watch, upTo last: String) async throws -> [String] 
         #expect(try await values(watch, upTo: "9") == ["7", "8", "9"])
     }
 
-    @Test func `progress is told when asked for, and saves a quiet watch from a gap`() async throws {
+    @Test func `progress is reported on request and prevents a gap in a quiet watch`() async throws {
         let server = await EtcdProcess(
             RealTools.etcd35! + "/etcd", ["--experimental-watch-progress-notify-interval", "100ms"]
         ).start()

@@ -22,7 +22,7 @@ private func transcript(_ input: [UInt8], pieces: [Int] = [], limits: HTTPLimits
                 body = []
             }
         }
-        #expect(position == piece.count, "a pull that ends leaves nothing")
+        #expect(position == piece.count, "the parser consumed all input")
     }
     do throws(HTTPError) {
         for size in pieces where start < input.count {
@@ -196,7 +196,7 @@ struct HTTP1RequestTests {
         )
     }
 
-    @Test func `what a head says about its connection`() throws {
+    @Test func `a head determines keep-alive, 100-continue and upgrades`() throws {
         func head(_ lines: String, _ version: String = "1.1") throws -> HTTPRequestHead {
             var parser = HTTPRequestParser()
             var position = 0
@@ -210,7 +210,7 @@ struct HTTP1RequestTests {
         #expect(try !head("", "1.0").keepsAlive)
         #expect(try head("Connection: keep-alive\r\n", "1.0").keepsAlive)
         #expect(try head("Expect: 100-Continue\r\nContent-Length: 1\r\n").expectsContinue)
-        #expect(try !head("Expect: 100-continue\r\n").expectsContinue, "no body to wait with")
+        #expect(try !head("Expect: 100-continue\r\n").expectsContinue, "there is no body to withhold")
         #expect(try head("Connection: Upgrade\r\nUpgrade: websocket, h2c\r\n").upgrades == ["websocket", "h2c"])
         #expect(try head("Upgrade: websocket\r\n").upgrades == [])
         #expect(try head("X-A: 1\r\nx-a: 2\r\n").fields.values("X-a") == ["1", "2"])
@@ -220,7 +220,7 @@ struct HTTP1RequestTests {
         ("GET / HTTP/1.1\r\n", HTTPPreface.Verdict.http1), ("P", .undecided), ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", .http2),
         ("POST", .http1), ("PRI * HTTP/2.0\r\n\r\nSX", .http1), ("", .undecided),
     ])
-    func `the first bytes tell HTTP versions apart`(_ text: String, _ verdict: HTTPPreface.Verdict) {
+    func `the first bytes distinguish HTTP versions`(_ text: String, _ verdict: HTTPPreface.Verdict) {
         #expect(HTTPPreface.examine(Array(text.utf8).rawSpan) == verdict)
     }
 
@@ -342,7 +342,7 @@ struct HTTP1ResponseTests {
     }
 
     @Test(arguments: ["", "host:80", "/%", "/%2", "/%zz", "x/y"])
-    func `what is no target is refused`(_ target: String) { #expect(HTTPTarget(target) == nil) }
+    func `invalid targets are rejected`(_ target: String) { #expect(HTTPTarget(target) == nil) }
 
     @Test func `queries are decoded and broken pairs left out`() throws {
         let target = try #require(HTTPTarget("/health?exclude=NO+SPACE&exclude=%41B&bad=%z&semi;colon=1&empty=&bare"))
@@ -356,7 +356,7 @@ struct HTTP1ResponseTests {
         (1_795_295_399, "Sat, 21 Nov 2026 21:09:59 GMT"), (4_107_542_399, "Sun, 28 Feb 2100 23:59:59 GMT"),
         (4_107_542_400, "Mon, 01 Mar 2100 00:00:00 GMT"),
     ])
-    func `a moment as HTTP writes it`(seconds: Int, text: String) { #expect(HTTPDate.text(seconds) == text) }
+    func `dates are formatted as HTTP requires`(seconds: Int, text: String) { #expect(HTTPDate.text(seconds) == text) }
 
     @Test(arguments: [
         ("/", "/"), ("/health", "/health"), ("//health", "/health"), ("/v3/../health", "/health"), ("/v3//kv/", "/v3/kv/"),

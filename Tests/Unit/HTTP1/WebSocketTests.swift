@@ -30,7 +30,7 @@ import Testing
 
     private static func text(_ text: String, final: Bool = true) -> [UInt8] { frame(1, Array(text.utf8), final: final) }
 
-    /// What came of the bytes, in pieces of `step`.
+    /// The events from parsing the bytes in chunks of `step`.
     private static func events(_ bytes: [UInt8], step: Int, limit: Int = 1 << 20) -> String {
         var parser = WebSocketParser(messageBytesMax: limit)
         var result: [String] = []
@@ -97,11 +97,11 @@ import Testing
         #expect(Self.events(many, step: 64, limit: 99) == "error 1009")
     }
 
-    @Test func `what is no protocol at all is refused or waits, and never more than the limit is kept`() {
+    @Test func `random bytes are rejected or incomplete, and buffering stays within the limit`() {
         var random = SeededRandom(seed: UInt64(RealTools.seed) ?? 1)
         for _ in 0..<3_000 {
             var bytes = (0..<Int(random.next() % 200)).map { _ in UInt8(truncatingIfNeeded: random.next()) }
-            // Some begin well.
+            // Some inputs start with a valid header.
             if random.next() % 2 == 0 { bytes = Self.text("ok", final: random.next() % 2 == 0) + bytes }
             let step = Int(random.next() % 20) + 1
             #expect(Self.events(bytes, step: step, limit: 64) == Self.events(bytes, step: 1, limit: 64), "\(bytes)")
@@ -128,7 +128,7 @@ import Testing
     }
 
     /// The example of RFC 6455, 1.3.
-    @Test func `the answer to a key`() {
+    @Test func `the accept value matches the RFC example`() {
         #expect(WebSocket.accept("dGhlIHNhbXBsZSBub25jZQ==") == "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=")
         #expect(WebSocket.isKey("dGhlIHNhbXBsZSBub25jZQ==") && !WebSocket.isKey("dGhlIHNhbXBsZQ==") && !WebSocket.isKey("?"))
     }

@@ -42,7 +42,7 @@ struct BadFrames: Sendable, CustomTestStringConvertible {
         BadFrames(name, [.request(1, fields)], .reset(1, [Code.protocolError]))
     }
 
-    /// Of a call that is not answered.
+    /// The headers of a call that gets no response.
     private static let hanging = [(":path", "/test.Echo/Never")] + fields([], without: [":path"])
 
     static let heads: [BadFrames] = [
@@ -174,7 +174,7 @@ struct BadFrames: Sendable, CustomTestStringConvertible {
         BadFrames(
             "WINDOW_UPDATE of 0 on a stream", [.request(1), Frame(.windowUpdate, stream: 1, Frame.be32(0))],
             .reset(1, [Code.protocolError])),
-        // It could be the trailers of a stream that was just reset: nothing is kept of those.
+        // This could be the trailers of a stream that was just reset, and no state is kept for those.
         BadFrames("stream number going back", [.request(5), .request(3)], .ignored),
         BadFrames(
             "stream window beyond 2^31-1", [.request(1), Frame(.windowUpdate, stream: 1, Frame.be32(0x7fff_ffff))],
@@ -193,14 +193,14 @@ struct BadFrames: Sendable, CustomTestStringConvertible {
     static let all = heads + connection + streams
 }
 
-/// One server for the table: every case must leave it fit for the next.
+/// All cases share one server, so each must leave it usable.
 private let server = TestServer()
 
 @Suite struct BadFrameTests {
-    @Test(arguments: BadFrames.all) func `a peer that breaks the protocol gets the error it deserves`(_ bad: BadFrames) throws {
+    @Test(arguments: BadFrames.all) func `a peer that breaks the protocol gets the prescribed error`(_ bad: BadFrames) throws {
         let connection = try RawConnection(port: server.port)
         connection.greet()
-        // In pieces, so that a server that closes early is noticed.
+        // Send in chunks, to detect a server that closes early.
         var at = 0
         while at < bad.bytes.count, connection.send(Array(bad.bytes[at..<min(at + 65536, bad.bytes.count)])) { at += 65536 }
         switch bad.answer {
@@ -233,7 +233,7 @@ private let server = TestServer()
         #expect(data == [0, 0, 0, 0, 3, 1, 2, 3])
     }
 
-    @Test func `a bad preface is answered with GOAWAY or HTTP 1 and the end`() throws {
+    @Test func `a bad preface gets GOAWAY or an HTTP 1 error and a close`() throws {
         let almost = try RawConnection(port: server.port)
         almost.send(Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8.dropLast()) + [0x58])
         #expect(String(decoding: almost.readToEnd(), as: UTF8.self).hasPrefix("HTTP/1.1 "))
@@ -242,7 +242,7 @@ private let server = TestServer()
         #expect(try noSettings.next(.goAway).be32(4) == 1)
     }
 
-    @Test func `the first SETTINGS say what etcd's say`() throws {
+    @Test func `the initial SETTINGS match etcd's`() throws {
         let connection = try RawConnection(port: server.port)
         connection.greet()
         let settings = try connection.next(.settings)
@@ -264,7 +264,7 @@ private let server = TestServer()
         #expect(trailers.flags & Frame.endStream != 0)
     }
 
-    @Test func `pings between the pieces of a large answer are no abuse`() throws {
+    @Test func `pings during a large response are allowed`() throws {
         let connection = try RawConnection(port: server.port)
         connection.greet()
         let piece = [UInt8](repeating: 7, count: 16_000)
@@ -282,7 +282,7 @@ private let server = TestServer()
         }
     }
 
-    @Test func `an answer before the end of the request closes the stream`() throws {
+    @Test func `a response before the end of the request closes the stream`() throws {
         let connection = try RawConnection(port: server.port)
         connection.greet()
         connection.send(.request(1), .message(1, [1], flags: 0))

@@ -4,8 +4,8 @@ import Testing
 @testable import Primitives
 
 @Suite struct ChecksumInstructionTests {
-    /// Both go on from each other's values: a log may move to another machine.
-    @Test func `the processor and the table come to the same checksum`() {
+    /// Each implementation must continue from the other's values, because a log may move to another machine.
+    @Test func `hardware and table-based CRC32C agree`() {
         ChecksumInstruction.use()
         #expect(CRC32C.of(Array("123456789".utf8)) == 0xE306_9283)
         var random = SystemRandomNumberGenerator()

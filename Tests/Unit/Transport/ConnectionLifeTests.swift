@@ -1,4 +1,4 @@
-// The life of connections: pings, keepalive, shutdown, slow and silent peers, and too many connections.
+// The connection lifecycle: pings, keep-alive, shutdown, slow and unresponsive peers, and too many connections.
 
 import GRPC
 import Glibc
@@ -24,7 +24,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
 
     private let ping = Frame(.ping, [1, 2, 3, 4, 5, 6, 7, 8])
 
-    @Test(arguments: [0, 1]) func `pings are answered, too many are not`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `pings are acknowledged, but too many end the connection`(loops: Int) throws {
         let server = TestServer(loops: loops)
         defer { server.stop() }
         let connection = try open(server)
@@ -42,7 +42,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 1 })
     }
 
-    @Test func `pings between answers are welcome`() throws {
+    @Test func `pings between responses are allowed`() throws {
         let server = TestServer()
         defer { server.stop() }
         let connection = try open(server)
@@ -52,7 +52,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         }
     }
 
-    @Test func `half an answer is not followed by a status when its deadline has passed`() throws {
+    @Test func `a partial response is not followed by a status when its deadline has passed`() throws {
         var limits = GRPCServer.Limits()
         limits.lateAnswerTimeout = 1_000_000
         let server = TestServer(limits)
@@ -66,7 +66,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 1 })
     }
 
-    @Test func `a silent peer is pinged, and cut when it does not answer`() throws {
+    @Test func `an idle peer is pinged, and disconnected if it does not respond`() throws {
         var limits = GRPCServer.Limits()
         limits.keepaliveInterval = 1_000_000
         limits.keepaliveTimeout = 1_000_000
@@ -77,10 +77,10 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(throws: RawConnection.Ending.closed) { try connection.next(.goAway) }
     }
 
-    @Test(arguments: [0, 1]) func `a peer that says nothing at first is cut`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `a peer that sends nothing after connecting is disconnected`(loops: Int) throws {
         var limits = GRPCServer.Limits()
         limits.headTimeout = 1_000_000
-        // The last one comes in another turn.
+        // The last connection is checked in a later loop iteration.
         limits.tickedMax = 3
         let server = TestServer(limits, loops: loops)
         defer { server.stop() }
@@ -93,7 +93,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         for (start, connection) in zip(starts, connections) { #expect(connection.readToEnd() == [], "after \"\(start)\"") }
     }
 
-    @Test(arguments: [0, 1]) func `a connection that both sides have ended is gone, and not looked at again and again`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `a connection that both sides have ended is removed and no longer polled`(loops: Int) throws {
         let server = TestServer(loops: loops)
         defer { server.stop() }
         for _ in 0..<3 {
@@ -114,12 +114,12 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         let connection = try RawConnection(port: server.port)
         connection.send(Array("GET /health HTTP/1.1\r\nHost: a\r\n\r\n".utf8))
         _ = try connection.read()
-        letTimePass(milliseconds: 2_500)  // longer than the server looks: the thing tested is that nothing happens
+        letTimePass(milliseconds: 2_500)  // longer than the server's tick; the test is that nothing happens
         connection.send(Array("GET /health HTTP/1.1\r\nHost: a\r\n\r\n".utf8))
         #expect(String(decoding: try connection.read(), as: UTF8.self).hasPrefix("HTTP/1.1 200"))
     }
 
-    @Test(arguments: [0, 1]) func `drain announces the end, serves what comes, then ends`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `drain sends GOAWAY, serves requests in flight, then closes`(loops: Int) throws {
         let server = TestServer(loops: loops)
         defer { server.stop() }
         let connection = try open(server)
@@ -132,7 +132,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(notice.be32(0) == 0x7fff_ffff && notice.be32(4) == 0)
         let ended = try connection.next(.headers)
         #expect(ended.stream == 3 && ended.flags & Frame.endStream != 0)
-        // On its way when the notice came: still served.
+        // A request that was in flight when the GOAWAY was sent is still served.
         let release = [(":path", "/test.Echo/Release")] + Frame.grpcFields.filter { $0.0 != ":path" }
         connection.send(.request(7, release), .message(7, [42]))
         var got: [UInt32: [UInt8]] = [:]
@@ -159,16 +159,16 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 1 })
     }
 
-    /// A peer that asks and does not read: what it asks for is produced as far as the bounds go and no further.
+    /// For a peer that sends requests and never reads, the server produces output only up to its limits.
     @Test(arguments: [0, 1]) func `a peer that does not read costs bounded memory`(loops: Int) throws {
         let server = TestServer(loops: loops, sendBufferBytes: 16384)
         defer { server.stop() }
         let connection = try open(server, receiveBuffer: 4096)
-        // All window there is, so that only the socket holds the server back.
+        // Grant the maximum window, so that only the socket holds the server back.
         connection.send(Frame(.settings, Frame.setting(4, 0x7fff_ffff)), Frame(.windowUpdate, Frame.be32(0x7fff_0000)))
         let expand = [(":path", "/test.Echo/Expand")] + Frame.grpcFields.filter { $0.0 != ":path" }
         connection.send(.request(1, expand), .message(1, Array("100000,10000".utf8)))  // 1 GB
-        // And pings, whose answers would pile up too.
+        // Also send pings, whose acknowledgements would pile up too.
         let other = try open(server)
         var before = -1
         while true {
@@ -181,12 +181,12 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         let counts = server.probe.counts.withLock { $0 }
         #expect(counts.queuedMax <= 64 * 1024 + 10_005, "\(counts.queuedMax) bytes in a stream's queue")
         #expect(counts.sent <= 1000, "\(counts.sent) messages of 10 kB produced for a peer that reads nothing")
-        // It reads after all: everything comes.
+        // Once the peer reads, all data arrives.
         var got = 0
         while got < 200_000_000 { got += try connection.read(atMost: 1 << 20).count }
     }
 
-    @Test(arguments: [0, 1]) func `requests of a peer that does not read its answers are not read either`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `requests of a peer that does not read its responses are not read either`(loops: Int) throws {
         let server = TestServer(loops: loops, sendBufferBytes: 16384)
         defer { server.stop() }
         let connection = try RawConnection(port: server.port, receiveBuffer: 4096, seconds: 2)
@@ -211,7 +211,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(server.probe.wait { $0.cancelled == 10 })
     }
 
-    @Test func `a busy server gives connections away, and their calls go on`() throws {
+    @Test func `a busy server moves connections to IO threads, and their calls continue`() throws {
         let server = TestServer(loops: 1, takeNew: false)
         defer { server.stop() }
         let connections = try (0..<3).map { _ in try open(server) }
@@ -246,13 +246,13 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
         #expect(refused.flags & Frame.endStream != 0)
         for i in 0..<20 { connection.send(Frame(.reset, stream: UInt32(i) * 2 + 1, Frame.be32(8))) }
         try echo(connection, 101)
-        // The room is free again.
+        // The memory budget is available again.
         connection.send(.request(103), Frame(.data, stream: 103, [0] + Frame.be32(90_000) + [UInt8](repeating: 1, count: 10_000)))
         for _ in 0..<5 { connection.send(Frame(.data, stream: 103, [UInt8](repeating: 1, count: 16_000))) }
         while try connection.next(.data).stream != 103 {}
     }
 
-    @Test func `without descriptors the server says so, does not spin, and recovers`() async {
+    @Test func `without descriptors the server logs it, does not spin, and recovers`() async {
         await #expect(processExitsWith: .success) {
             var limit = rlimit()
             getrlimit(__rlimit_resource_t(RLIMIT_NOFILE.rawValue), &limit)
@@ -275,7 +275,7 @@ private func hpackText(_ frame: Frame) -> String { String(decoding: frame.payloa
             getrusage(0, &usage)
             let spent = usage.ru_utime.tv_sec * 1000 + usage.ru_utime.tv_usec / 1000 - before
             held = []
-            // Until the server has closed its ends it may still turn newcomers away.
+            // The server may refuse new connections until it has closed its ends of the old ones.
             func isServed() -> Bool {
                 guard let again = try? RawConnection(port: server.port, seconds: 5) else { return false }
                 again.greet()

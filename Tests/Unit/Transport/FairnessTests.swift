@@ -1,4 +1,4 @@
-// A connection gets a share of each turn, however many calls it has sent.
+// A connection gets one time slice per loop iteration, however many calls it has sent.
 
 import Linux
 import Primitives
@@ -13,12 +13,12 @@ import Transport
         let server = TestServer(loops: loops, tls: nil) { server in
             server.router.unary("/a/Work") { [unowned server] context, message in
                 let client = message[byte: 0]
-                // The other client asks while the first of the crowd is being served.
+                // The other client sends its call while the first of the many calls is being served.
                 if served.withLock({ $0.isEmpty }) {
                     began.push(())
                     _ = mayGoOn.takeAll()
                 }
-                // Each call is a tenth of a millisecond of work. On a slow machine fewer fit into a share, which does no harm.
+                // Each call is a tenth of a millisecond of work. On a slow machine fewer fit into a time slice, which is harmless.
                 let end = Clock.monotonic() + 100_000
                 while Clock.monotonic() < end {}
                 served.withLock { $0.append(client) }
@@ -37,7 +37,7 @@ import Transport
         crowd.send(streams.flatMap { Frame.request($0, work).bytes + Frame.message($0, [1]).bytes })
         _ = began.takeAll()
         single.send(.request(3, work), .message(3, [2]))
-        // A further loop has passed the call on when it answers what came after it.
+        // Once an I/O thread has responded to the following frame, it has forwarded the call.
         if loops > 0 {
             single.send(Frame(.ping, [UInt8](repeating: 1, count: 8)))
             _ = try single.next(.ping)

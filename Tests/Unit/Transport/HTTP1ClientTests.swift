@@ -28,7 +28,7 @@ private final class Answer: HTTP1ResponseHandler {
     var text: String { String(decoding: bytes, as: UTF8.self) }
 }
 
-/// Sends bodies in pieces, some of them late.
+/// Sends a body in chunks, some of them delayed.
 private final class Pieces: HTTP1BodySource {
     var rest: Int
     let isEndless: Bool
@@ -53,7 +53,7 @@ private final class Pieces: HTTP1BodySource {
     }
 }
 
-/// Counts the bytes of a body, slowly if asked to.
+/// Counts the bytes of a body, optionally slowly.
 private final class Counter: HTTPBodyReceiver {
     let answer: (Int) -> Void
     let pause: (Bool) -> Void
@@ -95,7 +95,7 @@ private final class Both {
     var endless: Call?
     var origin: HTTPOrigin { HTTPOrigin(isTLS: false, host: "127.0.0.1", port: "\(listener.address.port)") }
 
-    /// Long enough for a machine that does other things too, where time is not the matter.
+    /// A generous timeout for a loaded machine, used where timing is not under test.
     init(connectTimeout: UInt64 = 60_000_000_000, writeTimeout: UInt64 = 60_000_000_000) throws {
         loop = try EventLoop()
         var limits = GRPCServer.Limits()
@@ -163,7 +163,7 @@ private final class Both {
     }
 }
 
-/// Accepts a connection, reads, and answers with prepared bytes.
+/// Accepts a connection, reads, and responds with prepared bytes.
 private final class Scripted: EventHandler {
     let loop: EventLoop
     var listener: Listener!
@@ -172,8 +172,8 @@ private final class Scripted: EventHandler {
     private var descriptor: Int32 = -1
     private var registration: EventLoop.Registration?
 
-    /// One answer a connection; the connection is closed after it. An answer that begins with "keep" is given, and the
-    /// connection closed when the next request comes.
+    /// One response per connection, after which it is closed. If the response begins with "keep", the connection is closed only when the
+    /// next request arrives.
     init(_ loop: EventLoop, _ answers: [String]) throws {
         self.loop = loop
         self.answers = answers
@@ -219,18 +219,18 @@ private final class Scripted: EventHandler {
         #expect(both.client.connectionCount == 1)
     }
 
-    @Test func `bodies in pieces both ways, with a receiver that is slower`() throws {
+    @Test func `chunked bodies work in both directions with a slow receiver`() throws {
         let both = try Both()
         let answer = both.get(HTTP1ClientRequest("POST", "/count", body: .source(Pieces(30_000_000, both.loop))))
         #expect(answer.text == "30000000")
         let most = try #require(both.counters.first).most
         #expect(most > 500_000 && most < 1_000_000)
-        // The connection has seen a whole request and a whole answer: it is kept.
+        // The request and the response were both complete, so the connection is kept.
         #expect(both.get(HTTP1ClientRequest("GET", "/echo")).text == "GET ")
         #expect(both.accepted == 1)
     }
 
-    @Test func `an answer before the body's end stops the body`() throws {
+    @Test func `an early response stops the request body`() throws {
         let both = try Both()
         let source = Pieces(100_000, isEndless: true, both.loop)
         let answer = both.get(HTTP1ClientRequest("POST", "/refuse", body: .source(source)))
@@ -238,7 +238,7 @@ private final class Scripted: EventHandler {
         #expect(both.client.connectionCount == 0)
     }
 
-    @Test func `an endless answer ends with its client, and with its server`() throws {
+    @Test func `an endless response ends when either side closes`() throws {
         let both = try Both()
         let answer = Answer()
         let call = both.client.send(HTTP1ClientRequest("GET", "/endless"), to: both.origin, answer)
@@ -261,7 +261,7 @@ private final class Scripted: EventHandler {
         #expect(second.error == .closed)
     }
 
-    @Test func `a server that closed a kept connection is asked again`() throws {
+    @Test func `a request on a closed pooled connection is retried`() throws {
         let both = try Both()
         let good = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
         let scripted = try Scripted(both.loop, ["keep" + good, good])
@@ -275,7 +275,7 @@ private final class Scripted: EventHandler {
         ("", HTTPClientError.closed), ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nab", .closed),
         ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", .malformed(.chunk)),
         ("nonsense\r\n\r\n", .malformed(.statusLine)),
-    ]) func `broken answers are failures`(_ bytes: String, _ error: HTTPClientError) throws {
+    ]) func `malformed responses are failures`(_ bytes: String, _ error: HTTPClientError) throws {
         let both = try Both()
         let scripted = try Scripted(both.loop, bytes.isEmpty ? [] : [bytes])
         defer { scripted.listener.stop() }
@@ -283,7 +283,7 @@ private final class Scripted: EventHandler {
         #expect(answer.error == error)
     }
 
-    @Test func `answers that end with the connection`() throws {
+    @Test func `a response may end with the connection`() throws {
         let both = try Both()
         let scripted = try Scripted(both.loop, ["HTTP/1.0 200 OK\r\n\r\nall of it"])
         defer { scripted.listener.stop() }
@@ -291,7 +291,7 @@ private final class Scripted: EventHandler {
         #expect(answer.error == nil && answer.text == "all of it")
     }
 
-    @Test func `time runs out for silent servers`() throws {
+    @Test func `requests to unresponsive servers time out`() throws {
         let both = try Both(connectTimeout: 300_000_000)
         let deaf = try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0]
         let listener = try Socket.listen(deaf)
@@ -315,9 +315,9 @@ private final class Scripted: EventHandler {
         ("", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
         ("HTTP/1.1 100 Continue\r\n\r\n", "closed instead of opening a tunnel to https://nowhere.invalid:443"),
         ("SSH-2.0\r\n\r\n", "\(HTTPError.statusLine)"),
-        // As far as it goes without certificates.
+        // Tested as far as is possible without certificates.
         ("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 200 Established\r\n\r\n", "TLS: no certificates are configured for members"),
-    ]) func `a proxy is asked for a tunnel, and may refuse`(_ bytes: String, _ reason: String) throws {
+    ]) func `a proxy may refuse the CONNECT tunnel`(_ bytes: String, _ reason: String) throws {
         let both = try Both()
         let scripted = try Scripted(both.loop, bytes.isEmpty ? [] : [bytes])
         let client = HTTP1Client(loop: both.loop, tls: nil, resolver: Resolver(both.loop), proxy: scripted.origin)
@@ -328,7 +328,7 @@ private final class Scripted: EventHandler {
         #expect("\(answer.error, default: "no error")".hasSuffix(reason))
     }
 
-    @Test func `cleartext goes to the proxy, whose business names are`() throws {
+    @Test func `cleartext requests go to the proxy without resolving the host`() throws {
         let both = try Both()
         let scripted = try Scripted(both.loop, ["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"])
         let client = HTTP1Client(loop: both.loop, tls: nil, resolver: Resolver(both.loop), proxy: scripted.origin)
@@ -340,7 +340,7 @@ private final class Scripted: EventHandler {
         #expect(answer.text == "ok")
     }
 
-    @Test func `who cannot be reached is told of, names included`() throws {
+    @Test func `connection and name resolution failures are reported`() throws {
         let both = try Both()
         let port = both.origin.port
         #expect(both.get(HTTP1ClientRequest("GET", "/echo"), HTTPOrigin(isTLS: false, host: "localhost", port: port)).status == 200)
@@ -361,7 +361,7 @@ private final class Scripted: EventHandler {
         else { throw Missing() }
     }
 
-    @Test func `a client that reads nothing of an endless answer is cut`() throws {
+    @Test func `a client that does not read an endless response is disconnected`() throws {
         let both = try Both(writeTimeout: 1_000_000_000)
         let descriptor = try Socket.connect(both.listener.address)
         defer { close(descriptor) }
@@ -373,7 +373,7 @@ private final class Scripted: EventHandler {
         #expect(both.run { !both.server.isOpen(stream) })
     }
 
-    @Test func `what is answered at the end of a turn, after the server's own, does not wait for an event`() throws {
+    @Test func `a response from a late end-of-iteration hook is flushed without another event`() throws {
         let loop = try EventLoop()
         let server = GRPCServer(loop: loop, router: GRPCRouter())
         defer { server.closeAll() }
@@ -384,7 +384,7 @@ private final class Scripted: EventHandler {
         let descriptor = try Socket.connect(listener.address)
         defer { close(descriptor) }
         var order: [String] = []
-        // Later than the server's own. Nothing else happens before the marker.
+        // This hook runs after the server's own. No other event occurs before the marker.
         loop.atEndOfTurn {
             if let call = asked {
                 asked = nil

@@ -30,8 +30,8 @@ import Transport
         #expect(get("-d", "hello", "-H", "Transfer-Encoding: chunked", base + "/echo") == "POST hello")
         #expect(get("-o", "/dev/null", "-w", "%{http_code}", base + "/none") == "404")
         #expect(get("-I", "-o", "/dev/null", "-w", "%{http_code} %{size_download}", base + "/health") == "200 0")
-        // Debian 12's curl sends no second request on an HTTP/2 connection that allows 2^32-1 streams (with etcd neither),
-        // and drops the early answer to an upload that is reset after it; both are told of by hand in other tests.
+        // Debian 12's curl sends no second request on an HTTP/2 connection that allows 2^32-1 streams (with etcd neither), and drops the
+        // early response to an upload that is then reset. Other tests cover both cases with hand-built frames.
         let isHTTP2 = version == "--http2-prior-knowledge"
         if !isHTTP2 { #expect(get(base + "/health", base + "/health", base + "/later") == "fine\nfine\nlater\n") }
         let big = String(repeating: "0123456789", count: 300_000)
@@ -47,7 +47,7 @@ import Transport
         _ = Subprocess.run("/bin/rm", [file])
     }
 
-    @Test func `pipelined requests are answered in order`() throws {
+    @Test func `pipelined requests get their responses in order`() throws {
         let server = TestServer()
         defer { server.stop() }
         let answer = try exchange(
@@ -80,7 +80,7 @@ import Transport
         }
     }
 
-    @Test func `a malformed request gets 400 and the end`() throws {
+    @Test func `a malformed request gets 400 and a close`() throws {
         let server = TestServer()
         defer { server.stop() }
         let connection = try RawConnection(port: server.port)

@@ -1,4 +1,4 @@
-// Who is served first when more clients connect than there is time for, and what becomes of those who do not wait.
+// The order of TLS handshakes under overload, and the handling of clients that give up.
 
 import Glibc
 import Linux
@@ -19,7 +19,7 @@ import Transport
         #expect((0..<5).map { _ in line.next() } == ["b2", "a3", "c1", "d1", nil])
     }
 
-    @Test func `many who come at once are let in over several turns`() throws {
+    @Test func `a burst of connections is accepted over several loop iterations`() throws {
         let loop = try EventLoop()
         var (accepted, most, before) = (0, 0, 0)
         let listener = try Listener(try SocketAddress.resolve(host: "127.0.0.1", port: "0")[0], loop: loop) { descriptor in
@@ -49,12 +49,12 @@ import Transport
         #expect(eventually { server.connections == 0 })
     }
 
-    @Test func `a client that has given up before its turn is not served`() throws {
+    @Test func `a queued handshake is skipped if its client has disconnected`() throws {
         let gate = Gate()
         let server = TestServer(tls: { SlowSecurity(gate) })
         defer { server.stop() }
         defer { gate.open() }
-        // All threads for handshakes are busy with these.
+        // These occupy all handshake threads.
         var patient: [RawConnection] = []
         for _ in 0..<8 {
             patient.append(try RawConnection(port: server.port))
@@ -70,7 +70,7 @@ import Transport
     }
 }
 
-/// Nobody passes until it is open.
+/// Blocks every caller until it is opened.
 private final class Gate: Sendable {
     private let count = Mutex(0)
     private let isOpen = BlockingQueue<Void>()

@@ -26,7 +26,7 @@ extension HeaderDecoder {
         return fields
     }
 
-    /// What is wrong with a block.
+    /// The error from decoding a block.
     fileprivate mutating func damage(_ block: [UInt8]) -> HeaderDamage? {
         do {
             _ = try fields(block)
@@ -102,7 +102,7 @@ extension HeaderDecoder {
             dfdf cd5b 3960 d5af 2708 7f36 72c1 ab27 0fb5 291f 9587 3160 65c0 03ed 4ee5 b106 3d50 07
             """,
         ],
-    ]) func `answers of the standard's appendix push out what does not fit`(_ blocks: [String]) throws {
+    ]) func `responses of the standard's appendix evict old table entries`(_ blocks: [String]) throws {
         var decoder = HeaderDecoder(tableBytesMax: 256)
         let date = "Mon, 21 Oct 2013 20:13:2"
         let rest = [["cache-control", "private"], ["date", date + "1 GMT"], ["location", "https://www.example.com"]]
@@ -118,12 +118,12 @@ extension HeaderDecoder {
         #expect(decoder.table.size == 215)
     }
 
-    // MARK: What another implementation makes
+    // MARK: Interoperability with nghttp2
 
     @Test(arguments: 0..<12) func `what nghttp2 encodes is what is decoded`(_ seed: UInt64) throws {
         var random = SeededRandom(seed: seed)
         var deflater: OpaquePointer?
-        // Less than our table, as much, or more (which it may not use before it is told).
+        // A table smaller than ours, equal, or larger (which the encoder may not use without permission).
         nghttp2_hd_deflate_new(&deflater, [0, 64, 700, 4096, 4096][Int.random(in: 0..<5, using: &random)])
         defer { nghttp2_hd_deflate_del(deflater) }
         var decoder = HeaderDecoder()
@@ -173,13 +173,13 @@ extension HeaderDecoder {
         return Array(block[..<max(0, Int(count))])
     }
 
-    @Test func `every byte has its word in the code`() throws {
+    @Test func `every byte value decodes from the Huffman code`() throws {
         var decoder = HeaderDecoder()
         var deflater: OpaquePointer?
         nghttp2_hd_deflate_new(&deflater, 0)
         defer { nghttp2_hd_deflate_del(deflater) }
         for byte in UInt8.min...UInt8.max {
-            // So many short words that the whole is shorter in the code.
+            // Add enough short code words that Huffman coding makes the value shorter.
             let value = [UInt8](repeating: 0x30, count: 40) + [byte, byte, 0x30, byte]
             let block = deflate(deflater, [(Array("x".utf8), value)])
             #expect(block.count < value.count)
@@ -189,7 +189,7 @@ extension HeaderDecoder {
         }
     }
 
-    // MARK: What must not be
+    // MARK: Invalid input
 
     @Test(arguments: [
         ("80", HeaderDamage.index(0)), ("be", .index(62)), ("ff 00", .index(127)), ("7f 00 01 61", .index(63)),
@@ -253,7 +253,7 @@ extension HeaderDecoder {
         var decoder = HeaderDecoder()
         for _ in 0..<1000 {
             var block = (0..<Int.random(in: 0...60, using: &random)).map { _ in UInt8.random(in: 0...255, using: &random) }
-            // Often the beginning of something good.
+            // Often start with a valid prefix.
             if Bool.random(using: &random) { block = hex("8286 8441 8cf1 e3c2 e5f2 3a6b a0ab 90f4 ff 4001") + block }
             var list = FieldList()
             guard (try? decoder.decode(block.rawSpan, into: &list, bytesMax: 4000)) != nil else { continue }

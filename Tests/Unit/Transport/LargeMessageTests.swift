@@ -6,7 +6,7 @@ import Testing
 import Transport
 
 @Suite struct LargeMessageTests {
-    /// Sends messages of zeros, streams by turns, each as far as the server lets it.
+    /// Sends messages of zeros, round robin across streams, as far as flow control allows.
     final class Client {
         let connection: RawConnection
         private var connectionWindow = 65_535
@@ -14,7 +14,7 @@ import Transport
         /// What is left to send, and may be sent, of each stream.
         private var left: [UInt32: Int] = [:]
         private var window: [UInt32: Int] = [:]
-        /// Streams that were allowed more than they began with.
+        /// Streams whose window the server has enlarged.
         private(set) var letIn: Set<UInt32> = []
         private(set) var letInAtOnce = 0
         private(set) var answers: [UInt32: String] = [:]
@@ -28,7 +28,7 @@ import Transport
             }
         }
 
-        /// Begins a message, on a stream of its own or behind what its stream had before.
+        /// Starts a message, on a new stream or after the stream's previous message.
         func begin(_ stream: UInt32, _ method: String, _ length: Int) throws {
             if window[stream] == nil {
                 connection.send(.request(stream, [(":path", "/test.Echo/\(method)")] + Frame.grpcFields.filter { $0.0 != ":path" }))
@@ -53,7 +53,7 @@ import Transport
             connectionWindow -= bytes.count
         }
 
-        /// Until everything has gone, or `isEnough`. `ends`: the last piece of each ends its stream.
+        /// Sends until everything is sent or `isEnough` is true. `ends`: the last chunk of each message ends its stream.
         func sendAll(ends: Bool, until isEnough: () -> Bool = { false }) throws {
             while !left.isEmpty, !isEnough() {
                 var isStuck = true
@@ -86,7 +86,7 @@ import Transport
         }
     }
 
-    @Test func `they come one after the other, also when some are given up`() throws {
+    @Test func `large messages are admitted in sequence, even if some are cancelled`() throws {
         var limits = GRPCServer.Limits()
         limits.largeMessagesMax = 1_000_000
         let server = TestServer(limits)
@@ -94,7 +94,7 @@ import Transport
         let client = try Client(server)
         let streams = (0..<60).map { UInt32($0) * 2 + 1 }
         for stream in streams { try client.begin(stream, "Sum", 600_000) }
-        // One that is let in, and every third of those that wait.
+        // Cancel one admitted message and every third waiting one.
         try client.sendAll(ends: true) { !client.letIn.isEmpty }
         let gone = Set(client.letIn).union(streams.filter { $0 % 3 == 0 })
         for stream in gone { client.giveUp(stream) }
@@ -105,7 +105,7 @@ import Transport
         #expect(kept.allSatisfy { client.answers[$0] == "600000" }, "\(client.answers.values.first { $0 != "600000" } ?? "")")
     }
 
-    @Test func `a stream has its window again behind each of them`() throws {
+    @Test func `a stream's window is restored after each large message`() throws {
         let server = TestServer()
         defer { server.stop() }
         let client = try Client(server)

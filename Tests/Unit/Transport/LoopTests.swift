@@ -38,7 +38,7 @@ private func socketPair() -> (Int32, Int32) {
         #expect(Clock.monotonic() - start >= 200_000_000)
         #expect(fired.count == 500 - 167)
         #expect(fired.allSatisfy { $0 % 3 != 0 })
-        // Cancelling what has fired, or again, harms nobody.
+        // Cancelling a timer that has fired, or cancelling twice, is harmless.
         for id in ids { loop.cancel(id) }
         var again = false
         loop.schedule(after: 0) {
@@ -89,7 +89,7 @@ private func socketPair() -> (Int32, Int32) {
         #expect(log == ["first", "second"])
     }
 
-    @Test func `many descriptors with much to do let the hooks have their turn in between`() throws {
+    @Test func `hooks run between batches of busy descriptors`() throws {
         let loop = try EventLoop()
         var turns = 0
         loop.atEndOfTurn { turns += 1 }
@@ -139,7 +139,7 @@ private func socketPair() -> (Int32, Int32) {
         #expect(seen.withLock { $0 } == [[Int]](repeating: Array(0..<5000), count: 4))
     }
 
-    @Test func `hooks run at the end of each turn, in order`() throws {
+    @Test func `hooks run at the end of each iteration, in order`() throws {
         let loop = try EventLoop()
         var log: [String] = []
         loop.atEndOfTurn { log.append("a") }
@@ -159,19 +159,19 @@ private func socketPair() -> (Int32, Int32) {
         #expect(log.filter { $0 == "a" }.count == log.filter { $0 == "b" }.count)
     }
 
-    @Test func `a descriptor that is let go in a turn hears nothing of that turn, nor does the one after it`() throws {
+    @Test func `neither a deregistered descriptor nor its slot's successor gets stale events`() throws {
         let loop = try EventLoop()
         let (a, a2) = socketPair()
         let (b, b2) = socketPair()
         var heard: [String] = []
         var registrations: [EventLoop.Registration] = []
-        // Whichever comes first lets the other go and takes a new descriptor into its slot.
+        // The first handler to run deregisters the other and registers a new descriptor in its slot.
         func first(_ name: String, _ other: Int) -> Watching {
             Watching { _, _ in
                 heard.append(name)
                 loop.deregister(registrations[other])
                 let (c, _) = socketPair()
-                _ = try? loop.register(c, readable: true, Watching { _, _ in heard.append("stranger") })
+                _ = try? loop.register(c, readable: true, Watching { _, _ in heard.append("successor") })
                 loop.deregister(registrations[1 - other])
                 loop.schedule(after: 5_000_000) { loop.stop() }
             }
@@ -181,7 +181,7 @@ private func socketPair() -> (Int32, Int32) {
         write(a2, "x", 1)
         write(b2, "x", 1)
         loop.run()
-        #expect(heard.count == 1 && heard[0] != "stranger", "\(heard)")
+        #expect(heard.count == 1 && heard[0] != "successor", "\(heard)")
         for descriptor in [a, a2, b, b2] { close(descriptor) }
     }
 
@@ -212,7 +212,7 @@ private func socketPair() -> (Int32, Int32) {
         #expect(throws: SystemError.self) { try SocketAddress.resolve(host: "no.such.host.invalid", port: "1") }
     }
 
-    @Test func `unix sockets are taken over from the dead and not from the living`() throws {
+    @Test func `a stale unix socket file is replaced but a live one is not`() throws {
         let path = "/tmp/covey-test-\(getpid())-\(Clock.monotonic())"
         let address = try #require(SocketAddress.unix(path))
         let first = try Socket.listen(address)
@@ -223,8 +223,8 @@ private func socketPair() -> (Int32, Int32) {
         unlink(path)
     }
 
-    /// The time for one turn is over after three or four of them.
-    @Test func `who always has more to say does not keep others from being heard`() throws {
+    /// One loop iteration's time limit is reached after three or four handlers.
+    @Test func `a descriptor that is always ready does not starve others`() throws {
         let loop = try EventLoop()
         var served = [Int](repeating: 0, count: 8)
         let pairs = served.map { _ in socketPair() }

@@ -20,7 +20,7 @@ struct PKITests {
         #expect(try PrivateKey.publicKey(pem: certificate.pem).matches(key))
     }
 
-    @Test func `certificates say what their profile said`() throws {
+    @Test func `certificates match their profile`() throws {
         let ca = try CertificateAuthority.create(name: "Root Ä", organizations: ["Org"], now: 1_700_000_000, validitySeconds: 1000)
         let key = try PrivateKey.generate()
         let certificate = try ca.issue(
@@ -115,7 +115,7 @@ struct PKITests {
         #expect(SecureRandom.bytes(16) != SecureRandom.bytes(16))
     }
 
-    /// Making one takes a while, and six algorithms want two.
+    /// Key generation is slow, and six algorithms need two keys each.
     private static let pairs: [PrivateKey] = (0..<2).compactMap { _ in try? .generate(.rsa(bits: 2048)) }
 
     @Test(arguments: TokenAlgorithm.allCases)
@@ -140,7 +140,7 @@ struct PKITests {
         for at in stride(from: 0, to: token.count, by: max(1, token.count / 60)) {
             var damaged = token
             damaged[at] = damaged[at] == 0x41 ? 0x42 : 0x41
-            // The last letter of a part has bits that mean nothing.
+            // The last character of a base64 part has unused bits.
             if damaged[min(at + 1, token.count - 1)] == 0x2e || at == token.count - 1 { continue }
             #expect(verifier.verify(damaged) == nil, "byte \(at)")
         }
@@ -149,7 +149,7 @@ struct PKITests {
         let none = Array("eyJhbGciOiJub25lIn0.e30.".utf8)
         #expect(verifier.verify(none) == nil)
         if case .pair(let pair) = mine {
-            // The old trick: the public key as a shared secret.
+            // The algorithm confusion attack: the public key used as an HMAC secret.
             let forged = try JWTSigner(.hs256, .secret(pair.publicPEM)).sign(payload: payload)
             #expect(verifier.verify(forged) == nil)
             let publicOnly = try JWTVerifier(algorithm, .pair(PrivateKey.publicKey(pem: pair.publicPEM)))

@@ -84,8 +84,7 @@ struct Frame: CustomStringConvertible {
     }
 }
 
-/// A blocking connection to a loopback port; every read has a time limit, so that a silent server fails a test instead of
-/// hanging it.
+/// A blocking connection to a loopback port. Every read has a timeout, so that an unresponsive server fails a test instead of hanging it.
 final class RawConnection {
     static let preface = Array("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".utf8)
 
@@ -139,7 +138,7 @@ final class RawConnection {
 
     enum Ending: Error { case closed, reset, silent }
 
-    /// Some bytes.
+    /// Reads the bytes that are available.
     func read(atMost count: Int = 65536) throws(Ending) -> [UInt8] {
         var buffer = [UInt8](repeating: 0, count: count)
         let got = Glibc.read(descriptor, &buffer, count)
@@ -169,7 +168,7 @@ final class RawConnection {
         }
     }
 
-    /// The first frame that is wanted; answers pings and settings on the way as a client would.
+    /// Returns the next frame of one of these kinds, acknowledging pings and settings on the way as a client would.
     func next(_ kinds: Frame.Kind...) throws(Ending) -> Frame {
         while true {
             let frame = try nextFrame()

@@ -1,4 +1,4 @@
-// Which connections and streams are closed when there is no room for all, in number or in memory.
+// Which connections and streams are evicted when the connection limit or the memory budget is reached.
 
 import Linux
 import Primitives
@@ -23,12 +23,12 @@ import Transport
         while try connection.next(.headers, .data).flags & Frame.endStream == 0 {}
     }
 
-    @Test(arguments: [0, 1]) func `who never asked goes first, then who has no call, and nobody who has one`(loops: Int) throws {
+    @Test(arguments: [0, 1]) func `unused connections are evicted first, then idle ones, and never those with a call`(loops: Int) throws {
         var limits = GRPCServer.Limits()
         limits.connectionsMax = 4
         let server = TestServer(limits, loops: loops)
         defer { server.stop() }
-        /// With a call that is never answered.
+        /// Opens a connection with a call that never gets a response.
         func openBusy(_ count: Int) throws -> RawConnection {
             let connection = try open(server)
             connection.send(.request(1, fields("Never")), .message(1, []))
@@ -40,7 +40,7 @@ import Transport
         try echo(idle, 1)
         let silent = [try open(server), try open(server)]
         let newcomer = try open(server)
-        #expect(try silent[0].next(.goAway).be32(4) == 0, "told before it is closed")
+        #expect(try silent[0].next(.goAway).be32(4) == 0, "GOAWAY precedes the close")
         try echo(newcomer, 1)
         let others = [try openBusy(2), try openBusy(3), try openBusy(4)]
         _ = try silent[1].next(.goAway)
@@ -53,7 +53,7 @@ import Transport
         }
     }
 
-    @Test func `whoever holds most gives way to others, and not they to him`() throws {
+    @Test func `the connection that buffers the most is evicted first`() throws {
         var limits = GRPCServer.Limits()
         limits.unfinishedBytesMax = 160_000
         let server = TestServer(limits)
@@ -67,24 +67,26 @@ import Transport
         try echo(large, 101)
         for i in 0..<6 { begin(other, UInt32(i) * 2 + 1, 11_000) }
         try echo(other, 101)
-        // More than is left.
+        // More than the remaining budget.
         third.send(.request(1), Frame(.data, stream: 1, [0] + Frame.be32(30_000) + [UInt8](repeating: 1, count: 16_000)))
         third.send(Frame(.data, flags: Frame.endStream, stream: 1, [UInt8](repeating: 1, count: 14_000)))
         #expect(try third.next(.data).stream == 1)
         let refused = try large.next(.headers)
-        #expect(refused.flags & Frame.endStream != 0 && String(decoding: refused.payload, as: UTF8.self).contains("no room"))
-        // The other one still has all of its own.
+        #expect(
+            refused.flags & Frame.endStream != 0
+                && String(decoding: refused.payload, as: UTF8.self).contains("buffering too many incomplete requests"))
+        // The other connection keeps all its reservations.
         other.send(Frame(.data, stream: 1, [UInt8](repeating: 1, count: 10_000)))
         try echo(other, 103)
     }
 
-    @Test func `what has begun to arrive has a time to be there`() throws {
+    @Test func `incomplete messages time out`() throws {
         var limits = GRPCServer.Limits()
         limits.arrivalTimeout = 1_000_000
         let server = TestServer(limits)
         defer { server.stop() }
         let connection = try open(server)
-        // A stream of messages may be silent; a call with one may not, nor may half a message.
+        // A streaming call may be idle; a unary call without its message may not, nor may a partial message.
         connection.send(.request(1, fields("Chat")), .request(3), .request(5))
         connection.send(Frame(.data, stream: 5, [0] + Frame.be32(100) + [1, 2, 3]))
         let plain = [(":method", "POST"), (":scheme", "http"), (":path", "/echo"), (":authority", "a")]
@@ -102,7 +104,7 @@ import Transport
     }
 
     @Test(arguments: [(65_536, 65_386, 65_486), (1_024, 874, 974), (300, 200, 267), (60, 40, 54)])
-    func `strangers leave descriptors to members, and both to the log`(_ limit: Int, _ strangers: Int32, _ members: Int32) {
+    func `descriptors are reserved for peers and for the WAL`(_ limit: Int, _ strangers: Int32, _ members: Int32) {
         #expect(DescriptorLimit.line(.strangers, of: limit) == strangers)
         #expect(DescriptorLimit.line(.members, of: limit) == members)
     }

@@ -6,7 +6,7 @@ import HTTP2
 import Primitives
 import Testing
 
-/// Answers each request with its path and body, in the way that the path asks for.
+/// Responds to each request with its path and body, in the manner that the path selects.
 private final class Echo: ServerSessionOwner {
     var session: ServerSession!
     var events: [String] = []
@@ -73,7 +73,8 @@ private final class Echo: ServerSessionOwner {
     func pingReceived() { events.append("ping") }
     func pingAcknowledged() { events.append("pong") }
 
-    /// When set, answers leave before the next request is looked at once so many bytes wait; where that was, in the last feed.
+    /// If set, queued responses above this size are flushed before the next request is parsed. The offsets of the last feed's flushes are
+    /// recorded.
     var sendsSoon: Int?
     private(set) var stops: [Int] = []
     private var sent: [UInt8] = []
@@ -94,7 +95,7 @@ private final class Echo: ServerSessionOwner {
         return !session.isFinished
     }
 
-    /// Feeds frames, returns what the session answers.
+    /// Feeds frames and returns the session's output.
     func exchange(_ frames: Frame...) -> [Frame] { exchange(frames) }
 
     func exchange(_ frames: [Frame]) -> [Frame] {
@@ -102,7 +103,7 @@ private final class Echo: ServerSessionOwner {
         return Frame.parse(output())
     }
 
-    /// What left while the last feed went on.
+    /// The output flushed during the last feed.
     func takeSent() -> [UInt8] {
         defer { sent = [] }
         return sent
@@ -118,7 +119,7 @@ private final class Echo: ServerSessionOwner {
         }
     }
 
-    /// Past the greeting.
+    /// A session that has completed the preface and SETTINGS exchange.
     static func greeted(
         _ limits: ServerSession.Limits = ServerSession.Limits(), _ settings: [UInt8] = [], room: StreamRoom = StreamRoom()
     ) -> Echo {
@@ -148,7 +149,7 @@ extension Frame {
         .request(stream, [(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")], flags: flags)
     }
 
-    /// Of a stream's bodies in these frames.
+    /// The number of body bytes for a stream in these frames.
     fileprivate static func bodyBytes(_ frames: [Frame], _ stream: UInt32) -> Int {
         var sum = 0
         for frame in frames where frame.type == 0 && frame.stream == stream { sum += frame.payload.count }
@@ -202,23 +203,23 @@ private final class Client: ClientSessionOwner {
 }
 
 @Suite struct ServerSessionTests {
-    @Test func `large answers may leave before the next request is looked at, never within one`() {
+    @Test func `large responses may be flushed between requests, never within one`() {
         var frames: [Frame] = []
         for stream in stride(from: UInt32(1), to: 17, by: 2) {
             frames.append(.call(stream))
-            // The end of the stream in a frame of its own, as some clients send it: to answer before it would reset the stream.
+            // END_STREAM in a separate frame, as some clients send it. Responding before it would reset the stream.
             frames.append(.message(stream, [UInt8](repeating: 1, count: 3000), flags: stream % 4 == 1 ? 0 : Frame.endStream))
             if stream % 4 == 1 { frames.append(Frame(.data, flags: Frame.endStream, stream: stream)) }
         }
         let whole = Echo.greeted()
         let soon = Echo.greeted()
         soon.sendsSoon = 4000
-        // What a window or a closed stream is told may come at another time.
+        // WINDOW_UPDATE and RST_STREAM frames may be sent at a different point.
         let answers = [soon, whole].map { $0.exchange(frames).filter { $0.type != Frame.Kind.windowUpdate.rawValue }.map(\.short) }
         #expect(answers[0] == answers[1] && answers[0].count == 8 * 3)
         let events = [soon, whole].map { $0.events.filter { !$0.hasPrefix("closed") } }
         #expect(events[0] == events[1] && soon.events.count == whole.events.count)
-        // Two answers are more than 4,000 bytes; every other request begins with none waiting.
+        // Two responses exceed 4,000 bytes, so every second request starts with an empty queue.
         var starts: [Int] = []
         var at = 0
         for frame in frames {
@@ -304,7 +305,7 @@ private final class Client: ClientSessionOwner {
         #expect(server.session.openStreams == 0 && server.session.queuedBytes == 0 && !server.session.wantsToSend, "seed \(seed)")
     }
 
-    // MARK: Cut and damaged
+    // MARK: Split and corrupted input
 
     /// Good traffic of every kind, as a client may send it.
     private func traffic(_ random: inout SeededRandom) -> [UInt8] {
@@ -351,7 +352,7 @@ private final class Client: ClientSessionOwner {
         return (server.events, output, goesOn)
     }
 
-    @Test(arguments: 0..<8) func `however traffic is cut and damaged, the same comes of it and nothing breaks`(_ seed: UInt64) {
+    @Test(arguments: 0..<8) func `split or corrupted traffic gives the same result and never crashes`(_ seed: UInt64) {
         var random = SeededRandom(seed: seed)
         for round in 0..<6 {
             var bytes = traffic(&random)
@@ -374,9 +375,9 @@ private final class Client: ClientSessionOwner {
         }
     }
 
-    // MARK: What is said in answer
+    // MARK: Responses
 
-    @Test func `a unary answer is three frames, short ones once the peer knows the fields`() {
+    @Test func `a unary response is three frames, short ones once the peer knows the fields`() {
         let echo = Echo.greeted()
         let first = echo.exchange(.call(1), .message(1, [1, 2, 3]))
         #expect(first.map(\.type) == [1, 0, 1] && first.map(\.flags) == [4, 0, 5])
@@ -389,7 +390,7 @@ private final class Client: ClientSessionOwner {
         }
     }
 
-    @Test func `a peer that makes its table smaller is told that none is used`() {
+    @Test func `the dynamic table is disabled if the peer shrinks it`() {
         let echo = Echo.greeted()
         var inflater = Inflater()
         func answer(_ stream: UInt32, _ path: String = "/x") -> [String] {
@@ -405,7 +406,7 @@ private final class Client: ClientSessionOwner {
         #expect(answer(9) == usual)
     }
 
-    @Test func `streams take turns and keep to the windows`() {
+    @Test func `streams are interleaved and respect flow control`() {
         let echo = Echo.greeted(ServerSession.Limits(), Frame.setting(4, 40_000))
         let body = [UInt8](repeating: 1, count: 16_384)
         func call(_ stream: UInt32) -> [Frame] {
@@ -414,7 +415,7 @@ private final class Client: ClientSessionOwner {
             ]
         }
         let frames = echo.exchange(call(1) + call(3)).filter { $0.type <= 1 }
-        // 65 535 bytes of the connection, 40 000 of each stream; a frame each in turn.
+        // The connection's window is 65 535 bytes and each stream's 40 000; streams alternate frame by frame.
         #expect(
             frames.map(\.short) == [
                 "1/4/1/\(frames[0].payload.count)", "0/0/1/16384", "1/4/3/2", "0/0/3/16384", "0/0/1/16384", "0/0/3/16383",
@@ -426,7 +427,7 @@ private final class Client: ClientSessionOwner {
         #expect(Frame.bodyBytes(more, 1) == 7232)
         #expect(Frame.bodyBytes(more, 3) == 49_155 - 16_384 - 16_383)
         #expect(more.last { $0.stream == 3 }?.flags == 5)
-        // Smaller windows make what is left negative; it has to be made good first.
+        // A smaller initial window makes the remaining window negative, and updates must first make up for that.
         #expect(echo.exchange(Frame(.settings, Frame.setting(4, 10_000))).filter { $0.type == 0 }.isEmpty)
         #expect(echo.exchange(Frame(.windowUpdate, stream: 1, Frame.be32(30_000))).isEmpty)
         let rest = echo.exchange(Frame(.settings, Frame.setting(4, 20_000))).filter { $0.type <= 1 }
@@ -434,7 +435,7 @@ private final class Client: ClientSessionOwner {
         #expect(echo.session.queuedBytes == 0 && echo.session.openStreams == 0)
     }
 
-    @Test func `what is for streams that are gone changes the table and the window, and nothing else`() {
+    @Test func `frames for closed streams affect only the header table and the connection window`() {
         var limits = ServerSession.Limits()
         limits.connectionWindow = 65_535
         let echo = Echo(limits)
@@ -452,7 +453,7 @@ private final class Client: ClientSessionOwner {
         #expect(echo.exchange(Frame(.windowUpdate, stream: 1, Frame.be32(9)), Frame(.reset, stream: 1, Frame.be32(8))).isEmpty)
     }
 
-    @Test func `windows are given back for what was dealt with, padding included`() {
+    @Test func `windows are replenished for consumed bytes, padding included`() {
         let echo = Echo.greeted()
         echo.consumes = false
         let data = Frame(.data, flags: Frame.padded, stream: 1, [200] + [UInt8](repeating: 0, count: 16_000))
@@ -461,7 +462,7 @@ private final class Client: ClientSessionOwner {
         #expect(over.map(\.short) == ["3/0/1/4"] && over[0].number == 3)
         #expect(echo.events.last == "closed 1 3")
         echo.consumes = true
-        // The connection has all of it back but what waits to be told.
+        // The connection's window is fully restored, except for credit that is still batched.
         let full = Frame(.data, stream: 3, [UInt8](repeating: 0, count: 16_384))
         let updates = echo.exchange([.call(3)] + [Frame](repeating: full, count: 600))
         var given = 0
@@ -492,7 +493,7 @@ private final class Client: ClientSessionOwner {
         #expect(answers.map(\.stream) == [1, 1, 1, 3, 3, 3] && echo.session.isOver)
     }
 
-    @Test func `a peer's GOAWAY ends the connection behind the last answer`() {
+    @Test func `a peer's GOAWAY ends the connection after the last response`() {
         let echo = Echo.greeted()
         _ = echo.exchange(.call(1), Frame(.goAway, [UInt8](repeating: 0, count: 8)))
         #expect(!echo.session.isOver)
@@ -524,7 +525,7 @@ private final class Client: ClientSessionOwner {
         }
     }
 
-    @Test func `streams count by what they hold, and give it back`() {
+    @Test func `streams are charged for their memory and release it`() {
         let room = StreamRoom(kilobytesMax: 0)  // as if others had all of it
         let echo = Echo.greeted(room: room)
         let answers = echo.exchange([largeHead(1, first: true)] + (1..<100).map { largeHead(UInt32($0) * 2 + 1, first: false) })
@@ -555,7 +556,7 @@ private final class Client: ClientSessionOwner {
         #expect(echo.exchange(.call(7)).isEmpty && echo.events.last == "start 7 /x")
     }
 
-    @Test func `while too much waits new requests are refused`() {
+    @Test func `new requests are refused while too much output is queued`() {
         var limits = ServerSession.Limits()
         limits.queuedBytesMax = 1000
         let echo = Echo.greeted(limits, Frame.setting(4, 0))

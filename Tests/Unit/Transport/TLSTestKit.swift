@@ -1,4 +1,4 @@
-// Helpers for the TLS tests: a folder with certificates, and two connected sessions.
+// Helpers for the TLS tests: a directory with certificates, and two connected sessions.
 
 import Crypto
 import Glibc
@@ -84,7 +84,7 @@ struct TLSPair {
         client.start(cipher: &toServer)
     }
 
-    /// Moves bytes until nothing moves any more; `piece` at a time.
+    /// Transfers bytes in both directions until none are left, in chunks of the given size.
     mutating func run(piece: Int = .max) {
         while !toServer.isEmpty || !toClient.isEmpty {
             let up = Array(toServer.prefix(piece))
@@ -96,7 +96,7 @@ struct TLSPair {
         }
     }
 
-    /// What became of both sides, in a line.
+    /// The state of both sides, as one line.
     var outcome: String { "\(Self.text(client)) / \(Self.text(server))" }
 
     private static func text(_ session: TLSSession) -> String {

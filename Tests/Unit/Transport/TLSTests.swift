@@ -98,12 +98,12 @@ struct TLSTests {
         #expect(throws: TLSError.configuration("min version (TLS1.3) is greater than max version (TLS1.2)")) { try TLSContext(server) }
     }
 
-    @Test func `clients need a certificate of the trusted authority where one is required`() throws {
+    @Test func `clients need a certificate from the trusted CA where one is required`() throws {
         let folder = CertificateFolder()
         let ca = try folder.authority(), other = try folder.authority("other")
         try folder.issue(ca, "server")
         try folder.issue(ca, "client")
-        try folder.issue(other, "stranger")
+        try folder.issue(other, "untrusted")
         try folder.issue(ca, "expired", validity: -10)
         try folder.issue(ca, "future", notBefore: folder.now + 10_000)
         try folder.issue(ca, "server-only", usages: [.server])
@@ -115,14 +115,16 @@ struct TLSTests {
         for tls12 in [true, false] {
             #expect(try run("client", tls12: tls12).outcome == good)
             #expect(try run(nil, tls12: tls12).server.reason == .noCertificate)
-            #expect(try run("stranger", tls12: tls12).server.reason == .certificate(.unknownAuthority))
+            #expect(try run("untrusted", tls12: tls12).server.reason == .certificate(.unknownAuthority))
             #expect(try run("expired", tls12: tls12).server.reason == .certificate(.expired))
             #expect(try run("future", tls12: tls12).server.reason == .certificate(.notYetValid))
             #expect(try run("server-only", tls12: tls12).server.reason == .certificate(.wrongUsage))
-            let refused = try run("stranger", tls12: tls12)
+            let refused = try run("untrusted", tls12: tls12)
             guard case .refusedByPeer? = refused.client.reason else { Issue.record("\(refused.outcome)"); continue }
         }
-        #expect(try handshake(folder.client("stranger"), folder.server()).outcome == good, "not asked, not judged")
+        #expect(
+            try handshake(folder.client("untrusted"), folder.server()).outcome == good,
+            "a certificate that is not requested is not verified")
         #expect(try handshake(folder.client("client"), folder.server()).server.peer() == nil)
     }
 
@@ -149,9 +151,9 @@ struct TLSTests {
         #expect(other.server.requestedServerName == "localhost")
     }
 
-    /// As Go's tools make them: nothing in the certificate but the name says who issued it.
+    /// As with Go's tools, the certificates identify their issuer only by name.
     @Test(.enabled(if: access("/usr/bin/openssl", X_OK) == 0))
-    func `an authority and its certificates may have one name, and the signature decides`() throws {
+    func `a CA and its certificates may have the same name, and the signature decides`() throws {
         let folder = CertificateFolder()
         func openssl(_ words: String) {
             let run = Subprocess.run("/bin/sh", ["-c", "cd \(folder.path) && /usr/bin/openssl \(words)"])
@@ -179,19 +181,19 @@ struct TLSTests {
         let folder = CertificateFolder()
         let ca = try folder.authority(), other = try folder.authority("other")
         try folder.issue(ca, "server")
-        try folder.issue(other, "stranger")
+        try folder.issue(other, "untrusted")
         try folder.issue(ca, "expired", validity: -10)
         try folder.issue(ca, "client-only", usages: [.client])
         #expect(try handshake(folder.client(ca: "other"), folder.server()).client.reason == .certificate(.unknownAuthority))
-        #expect(try handshake(folder.client(), folder.server("stranger")).client.reason == .certificate(.unknownAuthority))
+        #expect(try handshake(folder.client(), folder.server("untrusted")).client.reason == .certificate(.unknownAuthority))
         #expect(try handshake(folder.client(), folder.server("expired")).client.reason == .certificate(.expired))
         #expect(try handshake(folder.client(), folder.server("client-only")).client.reason == .certificate(.wrongUsage))
         var both = folder.client()
         both.trustedCAFiles.append(folder.file("other.pem"))
-        #expect(try handshake(both, folder.server("stranger")).outcome == good)
+        #expect(try handshake(both, folder.server("untrusted")).outcome == good)
     }
 
-    @Test func `revoked serials, common names and hosts are judged on both sides`() throws {
+    @Test func `revoked serials, common names and hosts are checked on both sides`() throws {
         let folder = CertificateFolder()
         let ca = try folder.authority()
         let serverCertificate = try folder.issue(ca, "server")
@@ -223,7 +225,7 @@ struct TLSTests {
         #expect(try handshake(folder.client("client"), server).server.reason == .certificate(.hostNotAllowed(allowed: ["client"])))
     }
 
-    @Test func `a certificate that is revoked while its connection is open is known to be`() throws {
+    @Test func `revocation is detected on an open connection`() throws {
         let folder = CertificateFolder()
         let ca = try folder.authority()
         try folder.issue(ca, "server")
@@ -246,7 +248,7 @@ struct TLSTests {
         #expect(leaving.serial != staying.serial)
     }
 
-    @Test func `who rests on an authority that is taken out of trust is known, and nobody else`() throws {
+    @Test func `removing a CA marks exactly its connections as distrusted`() throws {
         let folder = CertificateFolder()
         let old = try folder.authority("old"), new = try folder.authority("new")
         try folder.issue(old, "server")
@@ -260,7 +262,7 @@ struct TLSTests {
                 try TLSContext(folder.client(ca: "old", name)).makeClientSession(host: "127.0.0.1"), context.makeServerSession())
             pair.run()
             #expect(pair.outcome == good)
-            #expect(pair.client.acceptedAuthorities == ["CN=old", "CN=new"], "what a port takes can be seen from outside")
+            #expect(pair.client.acceptedAuthorities == ["CN=old", "CN=new"], "a client can see which CAs a port accepts")
             try trust([new])
             #expect(pair.server.isDistrusted == isDistrusted, "\(name)")
             let next = try handshake(folder.client(ca: "old", name), folder.server(ca: "both"))
@@ -285,7 +287,7 @@ struct TLSTests {
         guard case .nothingInCommon? = pair.server.reason else { Issue.record("\(pair.outcome)"); return }
     }
 
-    @Test func `what is not TLS is named so`() throws {
+    @Test func `non-TLS input is reported as such`() throws {
         let folder = CertificateFolder()
         try folder.issue(try folder.authority(), "server")
         let context = try TLSContext(folder.server())
@@ -304,7 +306,7 @@ struct TLSTests {
     }
 
     @Test(arguments: [TLSVersion.tls12, .tls13])
-    func `who must show a certificate shows it each time`(_ version: TLSVersion) throws {
+    func `sessions are not resumed when client certificates are required`(_ version: TLSVersion) throws {
         let folder = CertificateFolder()
         let ca = try folder.authority()
         try folder.issue(ca, "server")
@@ -317,7 +319,7 @@ struct TLSTests {
             var first = TLSPair(client.makeClientSession(host: "127.0.0.1"), server.makeServerSession())
             first.run()
             #expect(first.outcome == good)
-            #expect((first.client.ticket != nil) == resumes, "a ticket is for those who are not asked who they are")
+            #expect((first.client.ticket != nil) == resumes, "tickets are issued only without client authentication")
             var second = TLSPair(client.makeClientSession(host: "127.0.0.1", ticket: first.client.ticket), server.makeServerSession())
             second.run()
             #expect(second.outcome == good)
@@ -344,7 +346,7 @@ struct TLSTests {
         guard case .certificate(.revoked)? = second.client.reason else { Issue.record("\(second.outcome)"); return }
     }
 
-    @Test func `changed files are taken as one, and bad ones are not`() throws {
+    @Test func `changed files are reloaded together, and invalid ones are ignored`() throws {
         let folder = CertificateFolder()
         let ca = try folder.authority()
         let old = try folder.issue(ca, "server")
@@ -365,7 +367,7 @@ struct TLSTests {
         try folder.write("server.pem", renewed.pem)
         #expect(shown() == old.serial)
         #expect(shown() == old.serial)
-        #expect(events.all.count == 1, "said once: \(events.all)")
+        #expect(events.all.count == 1, "reported once: \(events.all)")
         guard case .files(.mismatch)? = context.reloadFailure else { Issue.record("\(events.all)"); return }
         try folder.write("server.key", try KeyFile.read(folder.file("renewed.key")).bytes)
         #expect(shown() == renewed.serial)

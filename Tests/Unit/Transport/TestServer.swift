@@ -43,8 +43,7 @@ final class TestServer: Sendable {
         var server: OnItsThread<GRPCServer>
     }
 
-    /// How many further loops have the connections of a server for which a test does not say it. All tests must pass with any number:
-    /// TEST_LOOPS=1.
+    /// The default number of I/O threads for test servers. All tests must pass with any number; set TEST_LOOPS=1 to check.
     static let usualLoops = Int(RealTools.environment("TEST_LOOPS") ?? "") ?? 0
 
     init(
@@ -93,7 +92,7 @@ final class TestServer: Sendable {
 
     func waitForDrain() { _ = drained.takeAll() }
 
-    /// As when its loop has too much to do.
+    /// Moves connections to I/O threads, as an overloaded server does.
     func relieve() -> Int {
         let answer = BlockingQueue<Int>()
         mailbox.post { [server] in answer.push(server.value.relieve()) }
@@ -106,7 +105,7 @@ final class TestServer: Sendable {
         return answer.takeAll()![0]
     }
 
-    /// Of its loop, so far.
+    /// The number of iterations of the server's loop so far.
     var turns: UInt64 {
         let answer = BlockingQueue<UInt64>()
         mailbox.post { [server] in answer.push(UInt64(server.value.loop.turns)) }
@@ -163,7 +162,7 @@ final class TestService: AnswerSource {
             server.reply(context.call, Array("\(count)".utf8))
         }
         router.unary("/test.Echo/Release") { [self] context, message in
-            // Twice on purpose: the second answer finds nobody and must do no harm.
+            // Reply twice on purpose: the second reply finds no call and must be harmless.
             for call in held + held { server.reply(call, Array(message)) }
             server.reply(context.call, Array("\(held.count)".utf8))
             held = []
@@ -188,7 +187,7 @@ final class TestService: AnswerSource {
 
     private func started() { probe.counts.withLock { $0.started += 1 } }
 
-    /// Never sends the rest.
+    /// Never sends the remainder of the response.
     func roomAvailable() {}
 
     func cancelled(_ call: Call) { probe.counts.withLock { $0.cancelled += 1 } }
@@ -253,7 +252,7 @@ private final class Summer: StreamHandler {
     func cancelled() { service.cancelled(call) }
 }
 
-/// Answers each message with itself.
+/// Echoes each message.
 private final class Chatter: StreamHandler {
     private let service: TestService
     private let call: Call

@@ -1,4 +1,4 @@
-// The test server's answers to plain HTTP.
+// The test server's responses to plain HTTP.
 
 import HTTP1
 import Primitives
