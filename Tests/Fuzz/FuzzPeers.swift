@@ -33,44 +33,44 @@ public func fuzzOneInput(_ start: UnsafePointer<UInt8>, _ count: Int) -> CInt {
 private let cuts = [1, 3, 8, 61]
 
 /// Checks that the result does not depend on how the input is split into chunks.
-private func sameHoweverCut<Outcome: Equatable>(_ bytes: [UInt8], _ outcome: ([ArraySlice<UInt8>]) -> Outcome) {
+private func checkChunkingInvariance<Outcome: Equatable>(_ bytes: [UInt8], _ outcome: ([ArraySlice<UInt8>]) -> Outcome) {
     let whole = outcome([bytes[...]])
     for step in cuts {
-        let pieces = stride(from: 0, to: bytes.count, by: step).map { bytes[$0..<min($0 + step, bytes.count)] }
-        precondition(outcome(pieces) == whole, "the result differs with chunks of \(step) bytes")
+        let chunks = stride(from: 0, to: bytes.count, by: step).map { bytes[$0..<min($0 + step, bytes.count)] }
+        precondition(outcome(chunks) == whole, "the result differs with chunks of \(step) bytes")
     }
 }
 
-private struct Heard: Equatable {
+private struct DecodeResult: Equatable {
     var messages: [Message] = []
     var failure: PeerWireError?
 }
 
 private func fuzzMessages(_ bytes: [UInt8]) {
-    sameHoweverCut(bytes) { pieces in
+    checkChunkingInvariance(bytes) { chunks in
         var decoder = MessageStreamDecoder(frameBytesMax: 4096)
-        var heard = Heard()
+        var result = DecodeResult()
         do throws(PeerWireError) {
-            for piece in pieces { try decoder.feed(Array(piece).rawSpan) { heard.messages.append($0) } }
-        } catch { heard.failure = error }
-        for message in heard.messages { survives(message) }
-        return heard
+            for part in chunks { try decoder.feed(Array(part).rawSpan) { result.messages.append($0) } }
+        } catch { result.failure = error }
+        for message in result.messages { checkRoundTrip(message) }
+        return result
     }
 }
 
 private func fuzzAppends(_ bytes: [UInt8]) {
-    sameHoweverCut(bytes) { pieces in
+    checkChunkingInvariance(bytes) { chunks in
         var decoder = AppendStreamDecoder(from: MemberID(1), to: MemberID(2), frameBytesMax: 4096)
-        var heard = Heard()
+        var result = DecodeResult()
         do throws(PeerWireError) {
-            for piece in pieces { try decoder.feed(Array(piece).rawSpan) { heard.messages.append($0) } }
-        } catch { heard.failure = error }
-        for message in heard.messages { survives(message) }
-        return heard
+            for part in chunks { try decoder.feed(Array(part).rawSpan) { result.messages.append($0) } }
+        } catch { result.failure = error }
+        for message in result.messages { checkRoundTrip(message) }
+        return result
     }
 }
 
-private func survives(_ message: Message) {
+private func checkRoundTrip(_ message: Message) {
     var bytes: [UInt8] = []
     MessageCodec.append(message, to: &bytes)
     precondition(bytes.count == MessageCodec.size(message), "the computed size differs from the encoded size")
@@ -79,12 +79,12 @@ private func survives(_ message: Message) {
 }
 
 private func fuzzRequests(_ bytes: [UInt8]) {
-    sameHoweverCut(bytes) { pieces in
+    checkChunkingInvariance(bytes) { chunks in
         var parser = RequestParser()
         var requests: [HTTPRequest] = []
         do throws(HTTPError) {
-            for piece in pieces {
-                try parser.feed(Array(piece).rawSpan) {
+            for part in chunks {
+                try parser.feed(Array(part).rawSpan) {
                     requests.append($0); return true
                 }
             }
@@ -95,15 +95,15 @@ private func fuzzRequests(_ bytes: [UInt8]) {
 }
 
 private func fuzzResponses(_ bytes: [UInt8]) {
-    sameHoweverCut(bytes) { pieces in
+    checkChunkingInvariance(bytes) { chunks in
         var parser = HTTPResponseParser(requestMethod: "GET")
         var seen: [String] = []
         var body: [UInt8] = []
         // Unconsumed bytes are fed again before the next chunk, as with a socket.
         var left: [UInt8] = []
         do throws(HTTPError) {
-            for piece in pieces {
-                left += piece
+            for part in chunks {
+                left += part
                 var at = 0
                 while let event = try parser.next(left.rawSpan, &at) {
                     switch event {
@@ -121,12 +121,12 @@ private func fuzzResponses(_ bytes: [UInt8]) {
 }
 
 private func fuzzSocket(_ bytes: [UInt8]) {
-    sameHoweverCut(bytes) { pieces in
+    checkChunkingInvariance(bytes) { chunks in
         var parser = WebSocketParser(messageBytesMax: 512)
         var seen: [WebSocketParser.Event] = []
         do throws(WebSocketError) {
-            for piece in pieces {
-                let chunk = Array(piece)
+            for part in chunks {
+                let chunk = Array(part)
                 var at = 0
                 while let event = try parser.next(chunk.rawSpan, &at) {
                     if case .message(let content, let isText) = event {
@@ -233,12 +233,12 @@ private func fuzzDatabase(_ bytes: [UInt8]) {
 private func fuzzDatabaseStream(_ bytes: [UInt8]) {
     let file = database(bytes)
     let trees = BoltTree.parse("key=2-\(3 + (bytes.first ?? 0) % 8):\((bytes.last ?? 0) % 8)") ?? []
-    sameHoweverCut(file) { pieces in
+    checkChunkingInvariance(file) { chunks in
         var stream = BoltStream(trees)
         var seen: [String] = []
         do throws(BoltDamage) {
-            for piece in pieces {
-                try stream.feed(Array(piece).rawSpan) { bucket, key, value in
+            for part in chunks {
+                try stream.feed(Array(part).rawSpan) { bucket, key, value in
                     seen.append("\(bucket) \(key.byteCount) \(value.byteCount)")
                 }
             }

@@ -119,7 +119,7 @@ extension World {
     func clientTimedOut(_ client: Int, _ command: Command) { clientHears(client, command, .lost) }
 }
 
-extension Host {
+extension SimulatedHost {
     func ask(_ command: Command, _ done: @escaping (Answer) -> Void) {
         if let request = command.request { return ask(request, id: command.id, done) }
         read { [unowned self] failure in

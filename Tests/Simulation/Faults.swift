@@ -4,7 +4,7 @@ import Primitives
 import Raft
 
 extension World {
-    private func someHost() -> Host { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
+    private func someHost() -> SimulatedHost { hosts[Int.random(in: 0..<hosts.count, using: &random)] }
 
     func injectFault() {
         if plan.stalls, random.chance(1, in: 6) { return stallLink() }
@@ -33,7 +33,7 @@ extension World {
         }
     }
 
-    func crash(_ host: Host, atLeast: Microseconds = 1_000, atMost: Microseconds = 800_000) {
+    func crash(_ host: SimulatedHost, atLeast: Microseconds = 1_000, atMost: Microseconds = 800_000) {
         guard host.isUp else { return }
         host.crash()
         if plan.refusals { tellGone(host) }
@@ -94,7 +94,7 @@ extension World {
 
     /// Only one member at a time may be rolled back, and only if the others can elect a leader without it. No protocol survives the
     /// rollback of a majority.
-    func mayForget(_ host: Host) -> Bool {
+    func mayForget(_ host: SimulatedHost) -> Bool {
         let voters = leader?.node?.raft.confState.voters ?? []
         return isFaulty && voters.count > 2 && !hosts.contains { $0.isForgetful && $0.id != host.id } && random.chance(2, in: 3)
     }
@@ -102,7 +102,7 @@ extension World {
     // MARK: - Other faults
 
     /// Reports to most other members, each at a different time, that this member's process has exited.
-    private func tellGone(_ gone: Host) {
+    private func tellGone(_ gone: SimulatedHost) {
         for host in hosts where host.id != gone.id && host.isUp && random.chance(3, in: 4) {
             schedule(after: Int.random(in: 100...plan.tick, using: &random), .goneReport(host.id, host.life, gone.id))
         }

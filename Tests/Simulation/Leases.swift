@@ -83,7 +83,7 @@ struct Leases {
 
 extension World {
     /// Sends a keep-alive to a member. The leader serves it, and other members forward it.
-    func renew(_ lease: LeaseID, on host: Host, asked: Microseconds, hops: Int = 0) {
+    func renew(_ lease: LeaseID, on host: SimulatedHost, asked: Microseconds, hops: Int = 0) {
         guard let node = host.node else { return }
         guard node.raft.isLeader else {
             guard hops < 3, node.raft.leader != .none, !network.isCut(from: host.id, to: node.raft.leader) else { return }

@@ -120,7 +120,7 @@ extension World {
         }
     }
 
-    func tells(_ delivery: WatchDelivery, from teller: Host) -> Bool {
+    func tells(_ delivery: WatchDelivery, from teller: SimulatedHost) -> Bool {
         let number = Int(delivery.stream & 0xff)
         guard watchers[number].tag == delivery.stream else { return true }
         if random.chance(1, in: 30) {
@@ -144,7 +144,7 @@ extension World {
     }
 }
 
-extension Host: WatchSink {
+extension SimulatedHost: WatchSink {
     func deliver(_ delivery: WatchDelivery) -> Bool { world.tells(delivery, from: self) }
 
     func open(_ request: WatcherRequest, tag: UInt64) -> WatchHub.StreamNumber {

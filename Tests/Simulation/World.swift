@@ -22,7 +22,7 @@ enum Event {
     case deliverLate(Message)
     case deliverStore(Message, InMemoryStore)
     /// Runs a closure on a member, unless the member has restarted in the meantime.
-    case call(MemberID, Int, (Host) -> Void)
+    case call(MemberID, Int, (SimulatedHost) -> Void)
     case start(MemberID)
     case client(Int)
     case clientTimeout(Int, Command)
@@ -44,7 +44,7 @@ final class World {
     var oracle: Oracle
     private var queue = EventQueue<Event>()
     var network: Network
-    private(set) var hosts: [Host] = []
+    private(set) var hosts: [SimulatedHost] = []
     var clients: Clients
     var history = History()
     var leases = Leases()
@@ -120,20 +120,20 @@ final class World {
     }
 
     @discardableResult
-    func addHost() -> Host {
-        let host = Host(id: MemberID(UInt64(hosts.count + 1)), world: self)
+    func addHost() -> SimulatedHost {
+        let host = SimulatedHost(id: MemberID(UInt64(hosts.count + 1)), world: self)
         hosts.append(host)
         return host
     }
 
-    func host(_ id: MemberID) -> Host { hosts[Int(id.rawValue) - 1] }
+    func host(_ id: MemberID) -> SimulatedHost { hosts[Int(id.rawValue) - 1] }
 
     // MARK: - Events
 
     func schedule(after delay: Microseconds, _ event: Event) { queue.schedule(after: delay, event) }
 
     /// Runs `body` on a member after a delay. Nothing happens if the member crashes before.
-    func call(_ id: MemberID, after delay: Microseconds = 0, _ body: @escaping (Host) -> Void) {
+    func call(_ id: MemberID, after delay: Microseconds = 0, _ body: @escaping (SimulatedHost) -> Void) {
         schedule(after: delay, .call(id, host(id).life, body))
     }
 
@@ -179,7 +179,7 @@ final class World {
     }
 
     /// A paused host receives its messages when it wakes.
-    private func onHost(_ id: MemberID, _ life: Int, _ event: Event, _ act: (Host) -> Void) {
+    private func onHost(_ id: MemberID, _ life: Int, _ event: Event, _ act: (SimulatedHost) -> Void) {
         let host = host(id)
         guard host.isUp, host.life == life else { return }
         let awakeAt = if case .deliver = event { max(host.pausedUntil, host.deafUntil) } else { host.pausedUntil }
@@ -187,7 +187,7 @@ final class World {
         act(host)
     }
 
-    private func deliver(_ message: Message, _ event: Event, _ take: (Host) -> Void) {
+    private func deliver(_ message: Message, _ event: Event, _ take: (SimulatedHost) -> Void) {
         let receiver = host(message.to)
         onHost(message.to, receiver.life, event) { host in
             if isVerbose { note("\(message.from) -> \(message.to) \(describe(message))") }
@@ -222,7 +222,7 @@ final class World {
     // MARK: - Member callbacks
 
     /// Randomly crashes the member, and returns whether it did. Called between any two of its actions.
-    func dies(_ host: Host) -> Bool {
+    func dies(_ host: SimulatedHost) -> Bool {
         guard plan.diesInTurns, isFaulty, random.chance(1, in: 10_000) else { return false }
         crash(host)
         return true
@@ -236,7 +236,7 @@ final class World {
 
     // MARK: - Final checks
 
-    var leader: Host? {
+    var leader: SimulatedHost? {
         hosts.filter { $0.node?.raft.isLeader ?? false }.max { $0.node!.raft.term < $1.node!.raft.term }
     }
 

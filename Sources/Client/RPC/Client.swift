@@ -56,7 +56,7 @@ import Protobuf
 public final class Client: Sendable {
     /// The configuration that the client was created with. ``setEndpoints(_:)`` does not change it.
     public let configuration: ClientConfiguration
-    let transport: Transport
+    let transport: ClientTransport
     private let tokens: TokenKeeper
 
     /// Creates a client without connecting. Throws only for local problems, such as unreadable certificates or an empty endpoint list.
@@ -65,7 +65,7 @@ public final class Client: Sendable {
             throw ClientError(code: .invalidArgument, message: "etcdclient: no available endpoints")
         }
         self.configuration = configuration
-        let transport = try Transport(configuration)
+        let transport = try ClientTransport(configuration)
         self.transport = transport
         guard let credentials = configuration.credentials else {
             tokens = TokenKeeper(fixed: configuration.token, ask: nil)
@@ -211,7 +211,7 @@ public final class Client: Sendable {
 
     // MARK: Logging in
 
-    private static func logIn(_ credentials: ClientConfiguration.Credentials, _ transport: Transport) async -> TokenKeeper.Answer {
+    private static func logIn(_ credentials: ClientConfiguration.Credentials, _ transport: ClientTransport) async -> TokenKeeper.Answer {
         var message: [UInt8] = []
         let start = GRPCFraming.reserveHeader(in: &message)
         AuthenticateRequest(name: AnyText(credentials.user), password: AnyText(credentials.password)).append(to: &message)
@@ -224,7 +224,7 @@ public final class Client: Sendable {
             if result.status.isOK {
                 // A response that cannot be decoded is treated as one without a token.
                 let token = (try? AuthenticateResponse(decoding: answer))?.token ?? ""
-                return token.isEmpty ? .failure(ClientError(code: .internal, message: "the authentication response has no token")) : .success(token)
+                return token.isEmpty ? .failure(ClientError(code: .internal, message: "no token in the response")) : .success(token)
             }
             if result.status == EtcdError.authNotEnabled { return .success(nil) }
             let endpoints = transport.configuration.endpoints.count

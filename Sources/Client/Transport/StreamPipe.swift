@@ -35,10 +35,10 @@ final class StreamPipe: Sendable {
 
     let id: UInt64
     // The client's transport. Streams do not keep it open.
-    private let transport: WeakReference<Transport>
+    private let transport: WeakReference<ClientTransport>
     private let state = Mutex(State())
 
-    init(id: UInt64, transport: Transport) {
+    init(id: UInt64, transport: ClientTransport) {
         self.id = id
         self.transport = WeakReference(transport)
     }

@@ -1,4 +1,4 @@
-// Decompresses headers (RFC 7541): turns a block into a list of fields, and updates the connection's table on the way. An invalid
+// Decompresses headers (RFC 7541): decodes a block into a list of fields, and updates the connection's table on the way. An invalid
 // block ends the connection, because the tables of both sides may differ from then on. A list that is too long does not: the block
 // is read to its end to keep the table right, and the fields that do not fit are dropped.
 

@@ -89,7 +89,7 @@ struct Run {
         let answered = lines.reduce(0) { $0 + $1.answered }, taken = lines.reduce(0) { $0 + $1.succeeded }
         print(
             "\(sent) calls in \((now - began) / 1_000_000) ms, \(sent * 1_000_000_000 / max(1, now - began)) a second; "
-                + "\(answered) answered, \(taken) of them with a message")
+                + "\(answered) responses, \(taken) of them with a message")
         return true
     }
 }

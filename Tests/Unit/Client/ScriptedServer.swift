@@ -83,7 +83,7 @@ final class ScriptedServer: Sendable {
                     let authority = String(decoding: head[":authority"] ?? [], as: UTF8.self)
                     board.with { $0.authority = authority }
                 }
-                let core = Core(server, board)
+                let core = ScriptedService(server, board)
                 core.register(router)
                 let address = try path.map { SocketAddress.unix($0)! } ?? SocketAddress.resolve(host: "127.0.0.1", port: "\(port)")[0]
                 let listener = try Listener(address, loop: loop, report: { _ in }) { server.add($0) }
@@ -134,7 +134,7 @@ final class ScriptedServer: Sendable {
     }
 }
 
-private final class Core: CallObserver {
+private final class ScriptedService: CallObserver {
     let server: GRPCServer
     let owner: ScriptedServer.Board
 
@@ -192,11 +192,11 @@ private final class Core: CallObserver {
 
 /// Sends the scripted number of messages, respecting backpressure.
 private final class Pieces: StreamHandler {
-    private let core: Core
+    private let core: ScriptedService
     private let call: Call
     private var left = 0
 
-    init(_ core: Core, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         left = core.owner.with { $0.streamMessages }
@@ -221,10 +221,10 @@ private final class Pieces: StreamHandler {
 
 /// Responds to each message with its size as the watch ID.
 private final class Echo: StreamHandler {
-    private let core: Core
+    private let core: ScriptedService
     private let call: Call
 
-    init(_ core: Core, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         let answer = WatchResponse(watchId: Int64(message.byteCount))
@@ -236,10 +236,10 @@ private final class Echo: StreamHandler {
 }
 
 private final class Health: StreamHandler {
-    private let core: Core
+    private let core: ScriptedService
     private let call: Call
 
-    init(_ core: Core, _ call: Call) { (self.core, self.call) = (core, call) }
+    init(_ core: ScriptedService, _ call: Call) { (self.core, self.call) = (core, call) }
 
     func message(_ message: RawSpan) {
         let isServing = core.owner.with { script in

@@ -84,7 +84,7 @@ import Testing
     @Test(arguments: cases)
     func `frames become messages or are refused, however they are cut`(frames: [[UInt8]], expected: String) {
         let bytes = Array(frames.joined())
-        for step in [bytes.count, 1, 2, 3, 7] { #expect(Self.events(bytes, step: max(step, 1)) == expected, "pieces of \(step)") }
+        for step in [bytes.count, 1, 2, 3, 7] { #expect(Self.events(bytes, step: max(step, 1)) == expected, "chunks of \(step)") }
     }
 
     @Test func `a message may be as long as the limit, in however many frames`() {

@@ -92,7 +92,7 @@ package struct HTTP1ClientRequest {
     package var timeout: UInt64 = 0
     /// The request fails if no byte is sent or received for this long; zero for no limit.
     package var silenceTimeout: UInt64 = 0
-    /// The request may use a kept connection, and is sent again if that turns out to be closed.
+    /// The request may use a kept connection, and is sent again if the server has closed it.
     package var usesPool = true
     /// The response is read even during long loop iterations; see `EventLoop.serveUrgent`.
     package var isUrgent = false

@@ -542,7 +542,7 @@ extension ServerConnection: ServerSessionOwner {
         server.markDirty(self)
     }
 
-    /// Turns header names into lower case as HTTP/2 requires, and removes the headers that it forbids.
+    /// Converts header names to lower case as HTTP/2 requires, and removes the headers that it forbids.
     private func lowerCased(_ headers: [(name: String, value: String)]) -> [(String, String)] {
         headers.map { ($0.name.lowercased(), $0.value) }.filter { !["connection", "keep-alive", "transfer-encoding"].contains($0.0) }
     }

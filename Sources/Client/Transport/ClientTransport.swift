@@ -6,9 +6,9 @@ import Primitives
 import Synchronization
 import TLS
 
-final class Transport: Sendable {
+final class ClientTransport: Sendable {
     let configuration: ClientConfiguration
-    private let door: LoopDoor
+    private let door: EventLoopBridge
     private let pool: LoopBound<ConnectionPool>
     private let nextID = Atomic<UInt64>(1)
 
@@ -30,7 +30,7 @@ final class Transport: Sendable {
         } catch {
             throw ClientError(code: .resourceExhausted, message: "\(error)")
         }
-        door = LoopDoor(loop.mailbox)
+        door = EventLoopBridge(loop.mailbox)
         pool = LoopBound(value: ConnectionPool(loop: loop, configuration, tls: tls))
         // The thread owns the pool and the loop. This object only passes work to them.
         BackgroundThread(name: "covey-client") { [pool] in pool.value.loop.run() }.detach()

@@ -9,7 +9,7 @@ import Raft
 import ReplicaCore
 import StateMachine
 
-extension Host {
+extension SimulatedHost {
     // MARK: - Restart
 
     /// Opens the store, or the received snapshot if a crash interrupted its installation.

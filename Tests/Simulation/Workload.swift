@@ -21,7 +21,7 @@ extension World {
         return node.raft.lastIndex > node.raft.commitIndex + 20
     }
 
-    private func errand(on host: Host, _ state: StateMachine) {
+    private func errand(on host: SimulatedHost, _ state: StateMachine) {
         // A full store refuses all writes, so it must not stay full.
         if let alarm = state.alarms.list().first, !isFaulty || random.chance(1, in: 8) {
             return ask(host, Request(AlarmRequest(action: .deactivate, memberID: alarm.member, alarm: alarm.type)))
@@ -41,7 +41,7 @@ extension World {
         }
     }
 
-    private func ask(_ host: Host, _ request: Request, as user: String = "root", _ done: @escaping (Answer) -> Void = { _ in }) {
+    private func ask(_ host: SimulatedHost, _ request: Request, as user: String = "root", _ done: @escaping (Answer) -> Void = { _ in }) {
         host.ask(request, id: newID(), as: user, done)
     }
 
@@ -64,7 +64,7 @@ extension World {
 
     // MARK: - Leases
 
-    private func grant(_ host: Host) {
+    private func grant(_ host: SimulatedHost) {
         guard leases.ids.count < 8 else { return }
         let lease = LeaseID(Int64(newID()))
         let (ttl, asked) = (Int64.random(in: 1...2, using: &random), now)
@@ -76,12 +76,12 @@ extension World {
         }
     }
 
-    private func attach(_ host: Host) {
+    private func attach(_ host: SimulatedHost) {
         guard let lease = leases.ids.randomElement(using: &random) else { return }
         ask(host, .put(PutRequest(key: [0x6c, UInt8.random(in: 0x30..<0x40, using: &random)], value: [2], lease: lease.rawValue)))
     }
 
-    private func revoke(_ host: Host) {
+    private func revoke(_ host: SimulatedHost) {
         guard let lease = leases.ids.randomElement(using: &random) else { return }
         leases.revoke(lease)
         ask(host, Request(LeaseRevokeRequest(id: lease.rawValue))) { [unowned self] _ in renewAnywhere(lease) }

@@ -9,7 +9,7 @@ import Raft
 import ReplicaCore
 import StateMachine
 
-extension Host {
+extension SimulatedHost {
     func turn() {
         turnBegins()
         guard let node else { return }

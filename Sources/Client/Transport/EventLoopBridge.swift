@@ -9,7 +9,7 @@ struct LoopBound<Value>: @unchecked Sendable {
 }
 
 /// Submits work to the event loop. After `close` it rejects work, so that no task waits for a loop that has stopped.
-final class LoopDoor: Sendable {
+final class EventLoopBridge: Sendable {
     private let mailbox: Mutex<Mailbox?>
 
     init(_ mailbox: Mailbox) { self.mailbox = Mutex(mailbox) }

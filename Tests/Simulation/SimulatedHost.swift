@@ -1,8 +1,8 @@
 // One simulated machine: the production member without its threads, driven as the server drives it, on a simulated disk.
 //
-//     Host.swift            start, crash and input
-//     Host+Turn.swift       the actions of one loop iteration
-//     Host+Store.swift      store batches, snapshot records, and snapshot transfer
+//     this file    start, crash and input
+//     +Iteration   the actions of one loop iteration
+//     +Store       store batches, snapshot records, and snapshot transfer
 
 import Formats
 import GRPC
@@ -13,7 +13,7 @@ import Raft
 import ReplicaCore
 import StateMachine
 
-final class Host {
+final class SimulatedHost {
     let id: MemberID
     unowned let world: World
     private(set) var node: MemberCore?

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 import Transport
 
-@Suite struct RoomTests {
+@Suite struct EvictionTests {
     private func open(_ server: TestServer) throws -> RawConnection {
         let connection = try RawConnection(port: server.port)
         connection.greet()
