@@ -99,7 +99,7 @@ extension GRPCServer {
         let holders = connections.compactMap { $0 }.sorted { $0.unsentBytes > $1.unsentBytes }
         for one in holders where unsentBytes > limits.unsentBytesMax / 8 * 7 {
             observeRejection?(
-                one.peer.address, "", "the client does not read its responses: \(one.unsentBytes >> 20) MiB are unsent, and the send budget is exhausted")
+                one.peer.address, "", "the client does not read its responses: \(one.unsentBytes >> 20) MiB are unsent, over the budget")
             one.close()
         }
     }
