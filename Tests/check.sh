@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make check`: what can be known of a change in a minute. It checks the layout, builds what changed, and runs every test that needs
-# neither root nor another program, of the random ones a part (Tests/Support/TestSupport/Effort.swift).
+# neither root nor another program, of the random ones a part (see Tests/Support/TestSupport).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export SWIFT_BACKTRACE=enable=no TESTS_ALONE=true
