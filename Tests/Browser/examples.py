@@ -60,7 +60,7 @@ examples = {
                     ["1 of 3 voters are missing; 0 more may fail", f"kv2 does not answer: {down['reason']}"]),
     "replacement": state("HEALTHY", well, three + [member("kv4", "learner", lag=5200)], operation="members"),
     "disk": state("AT-RISK", "The cluster works, but something endangers it: all 3 members serve now.", three[:2] + [member("kv3", diskFree=7e6)],
-                  ["kv3: 7 MiB are free in /var/lib/covey/main: the member will stop when it needs more: free some space there, on kv3"]),
+                  ["kv3: only 7 MiB free in /var/lib/covey/main: the member will stop when it runs out of space: free up disk space on kv3"]),
 }
 with Browser() as browser, tempfile.NamedTemporaryFile("w", suffix=".html") as file:
     for name, example in examples.items():

@@ -55,11 +55,11 @@ lines = [f"    {name}: {{address: {net}.{number + 1}, client: {next(ports)}, pee
 small = place / "kv3/var/lib/covey"
 small.mkdir(parents=True)
 subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", small], check=True)
-covey("enroll", "--through", f"env COVEY_AGENT_ROOT={place}/HOST")
+covey("enroll", "--remote-shell", f"env COVEY_AGENT_ROOT={place}/HOST")
 for host in hosts:
     start(host)
 deadline = time.monotonic() + 60
-while not all("listens on" in (place / f"{host}.log").read_text() for host in hosts):
+while not all("listening on" in (place / f"{host}.log").read_text() for host in hosts):
     assert time.monotonic() < deadline, "the agents do not begin"
     time.sleep(0.1)
 covey("apply")

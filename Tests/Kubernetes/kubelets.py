@@ -285,7 +285,7 @@ class Operator:
     def adopt(self, *words):
         return self.types(
             "adopt", "https://%s:2379" % self.plane.first.address, "--cacert=ca.crt", "--cert=healthcheck-client.crt",
-            "--key=healthcheck-client.key", "--through", self.door, *words)
+            "--key=healthcheck-client.key", "--remote-shell", self.door, *words)
 
     def sees_all_healthy(self):
         said = until("status says HEALTHY", lambda: subprocess.run(
@@ -311,7 +311,7 @@ def adopted(stage):
     expect(processes() == before, "a member was started again: %s, %s" % (before, processes()))
     operator.sees_all_healthy()
     for words in (["restart"], ["migrate", "--to", "covey"]):
-        expect("is run by kubelet.service" in operator.types(*words, status=3), "it does not say who runs the members")
+        expect("runs under kubelet.service" in operator.types(*words, status=3), "it does not say who runs the members")
     # A member that dies is the kubelet's to start.
     host = plane.hosts[-1]
     host.run(["kill", "-KILL", before[host.name]])

@@ -155,7 +155,7 @@ def restored_by_agents(stage):
     os.makedirs(folder + "/bin")
     os.symlink(covey, folder + "/bin/covey")
     os.environ["PATH"] = folder + "/bin:" + os.environ["PATH"]
-    operate("enroll", "--through", "env COVEY_AGENT_ROOT=%s/HOST" % folder)
+    operate("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=%s/HOST" % folder)
     agents, kubelet, is_mounted = [], None, False
     try:
         for name in hosts:
@@ -163,7 +163,7 @@ def restored_by_agents(stage):
                 agents.append(subprocess.Popen(
                     [covey, "agent", "--root", folder + "/" + name, "--supervisor", "processes"], stdout=log, stderr=log))
         for name in hosts:
-            until("the agent of %s listens" % name, lambda name=name: "listens on" in read("%s/%s.log" % (folder, name)))
+            until("the agent of %s listens" % name, lambda name=name: "listening on" in read("%s/%s.log" % (folder, name)))
         operate("apply")
         printed = operate("kubeadm", "--output-dir", folder + "/kubeadm-etcd")
         path = node(folder, printed)
@@ -188,7 +188,7 @@ def restored_by_agents(stage):
         notes("lost")
         watched = seen()
         said = operate("kubeadm", "restore", backup, "--confirm", "main")
-        expect("The API servers on n1 are stopped first" in said and "the API servers on n1 answer" in said, "it says:\n" + said)
+        expect("The API servers on n1 are stopped first" in said and "the API servers on n1 are ready" in said, "it says:\n" + said)
         # No waiting: it said that it answers.
         expect(is_ready(), "the API server is not ready")
         is_back(watched)

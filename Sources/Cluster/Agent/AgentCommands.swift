@@ -11,26 +11,26 @@ package enum AgentCommands {
         [
             Verb(
                 Command(
-                    "agent", "", "the daemon on each host that carries out the operator's commands",
+                    "agent", "", "run the per-host daemon that manages members and executes operations",
                     description: "To give a host its agent's identity, run `covey enroll` on the operator's machine.",
                     options: [
                         root,
                         Option(
                             "supervisor", .text,
-                            "What runs the members: systemd or processes. Default: systemd where it runs the machine.",
+                            "What supervises the members: systemd or processes. Default: systemd if the host runs it.",
                             choices: ["systemd", "processes"]),
                         Option(
                             "metrics", .text,
                             "HOST:PORT to serve /metrics on. Default: the host's address and port \(HostPage.port); or off."),
                         Option(
-                            "page", .text,
-                            "HOST:PORT to serve the status page on. Other machines need an operator's certificate. Default: "
-                                + "127.0.0.1:\(HostPage.browserPort); or off."),
+                            "status-page", .text,
+                            "HOST:PORT to serve the status page on, or off. Remote access needs an operator certificate. "
+                                + "Default: 127.0.0.1:\(HostPage.browserPort)."),
                         Option(
                             "inventory", .text,
-                            "Inventory that agents follow without an operator when all hosts have the same. Default: "
-                                + "\(HostInventory.usualPath); or off."),
-                        Option("soak", .duration, default: "30s", "How long to wait after each member."),
+                            "Inventory file to reconcile automatically once all hosts have the same one, or off. Default: "
+                                + "\(HostInventory.usualPath)."),
+                        Option("soak", .duration, default: "30s", "How long to wait after restarting each member."),
                     ]),
                 verbs: [join, release], hasAnswer: false
             ) { typed in
@@ -38,7 +38,7 @@ package enum AgentCommands {
                 return AgentProgram.run(
                     .init(
                         root: values.text("root"), supervisor: values.text("supervisor"), metrics: values.text("metrics"),
-                        page: values.text("page"), inventory: values.text("inventory"), soak: .nanoseconds(values.duration("soak")),
+                        page: values.text("status-page"), inventory: values.text("inventory"), soak: .nanoseconds(values.duration("soak")),
                         refusal: refusal))
             },
             backups,
@@ -47,25 +47,25 @@ package enum AgentCommands {
 
     private static let backups = Verb(
         Command(
-            BackupWorker.word, "CLUSTER", "takes the backups of a cluster on this host; the agent starts it",
-            options: [root, Option("parent", .integer(bits: 32), default: "0", "The process it ends with.")], hidden: true),
+            BackupWorker.word, "CLUSTER", "take a cluster's backups on this host (started by the agent)",
+            options: [root, Option("parent", .integer(bits: 32), default: "0", "Exit when this process exits (PID).")], hidden: true),
         hasAnswer: false
     ) { typed in
         BackupWorker(folders: AgentFolders(root: typed.values.text("root")), cluster: typed.words.first ?? "").run(
             parent: Int32(clamping: typed.values.integer("parent")))
     }
 
-    private static let root = Option("root", .text, "Folder that all paths are below, for tests.")
+    private static let root = Option("root", .text, "Root directory to prefix all paths with (for tests).")
 
     private static let join = Verb(
         Command(
-            "join", "", "give this host's agent its identity, with the line `covey enroll --token` printed",
+            "join", "", "enroll this host's agent, using the command that `covey enroll --token` printed",
             options: [
                 Option("server", .text, "ADDRESS:PORT of the operator's machine.", required: true),
                 Option("host", .text, "The name of this host in the inventory.", required: true),
                 Option("token", .text, "The one-time token; - reads it from standard input.", required: true),
-                Option("ca-pin", .text, "Hash of the agents' authority: sha256:...", required: true),
-                Option("release", .text, "For a host that belongs to another authority: the token that `covey agent release` printed."),
+                Option("ca-pin", .text, "Fingerprint of the agent CA: sha256:...", required: true),
+                Option("release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed."),
                 root,
             ])
     ) { typed in
@@ -84,10 +84,10 @@ package enum AgentCommands {
 
     private static let release = Verb(
         Command(
-            "release", "", "print a one-time token that lets another authority take over this host",
+            "release", "", "print a one-time token that lets this host be enrolled with another CA",
             description: """
-                A host that was enrolled is enrolled again by its own authority only, so that nobody takes a cluster over by
-                mistake. This is for the day on which that authority is lost.
+                An enrolled host accepts a new enrollment only from the same CA, so that a cluster cannot be taken over by mistake.
+                Use this command if that CA has been lost.
                 """,
             options: [root])
     ) { typed in Allegiance(AgentFolders(root: typed.values.text("root"))).release() }

@@ -39,7 +39,7 @@ struct ClusterSight: Sendable {
 
     /// What is wrong here, also for STATUS=; empty when nothing is.
     var warning: String {
-        let differs = differences > 0 ? ["not as the inventory says: covey apply"] : []
+        let differs = differences > 0 ? ["differs from the inventory: covey apply"] : []
         return (troubles.map { $0.text.uppercased() } + differs).joined(separator: ", ")
     }
 }
@@ -59,7 +59,7 @@ final class AgentMetrics: Sendable {
         }
     ) {
         self.clock = clock
-        registry.gauges("covey_agent_info", "Constant 1; the version of the agent and its host.", ["host", "version"])(
+        registry.gauges("covey_agent_info", "Always 1. The labels give the agent's version and host.", ["host", "version"])(
             host, ProgramVersion.covey
         ).set(1.0)
         registry.read("covey_agent_certificate_seconds_left", "Remaining validity of the agent's own certificate.") {
@@ -93,21 +93,25 @@ final class AgentMetrics: Sendable {
 
     private func declareCluster() {
         each(
-            "covey_cluster_level", "0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
+            "covey_cluster_level", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
         ) { Double($0.report?.level.rawValue ?? ClusterReport.Level.unknown.rawValue) }
-        each("covey_cluster_voters", "Voters, by the ledger.") { $0.report.map { Double($0.voters) } }
-        each("covey_cluster_voters_healthy", "Voters that answer and serve.") {
+        each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
+        each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
             $0.report.map { Double($0.votersHealthy) }
         }
         each("covey_cluster_quorum", "Voters needed for a quorum.") { $0.report.map { Double($0.quorum) } }
-        each("covey_cluster_tolerance", "Voters that may still fail.") { $0.report.map { Double($0.tolerance) } }
-        each("covey_cluster_has_leader", "1 when a healthy voter leads.") { $0.report.map { $0.leader == nil ? 0 : 1 } }
+        each("covey_cluster_tolerance", "Number of additional voter failures that the cluster can tolerate.") {
+            $0.report.map { Double($0.tolerance) }
+        }
+        each("covey_cluster_has_leader", "1 if the cluster has a healthy leader.") { $0.report.map { $0.leader == nil ? 0 : 1 } }
         each("covey_cluster_differences", "Number of differences between the cluster and its inventory.") {
             $0.report.map { Double($0.drift.count) }
         }
-        each("covey_cluster_generation", "Generation of the inventory, by the ledger.") { $0.report.map { Double($0.generation) } }
+        each("covey_cluster_generation", "Inventory generation recorded in the membership ledger.") {
+            $0.report.map { Double($0.generation) }
+        }
         let clock = clock
-        each("covey_cluster_observed_age_seconds", "Age of the values about this cluster.") {
+        each("covey_cluster_observed_age_seconds", "Time since the agent last probed this cluster.") {
             Double(clock().monotonic &- $0.at) / 1e9
         }
     }
@@ -120,10 +124,10 @@ final class AgentMetrics: Sendable {
             Double($0.unit.restarts)
         }
         each(
-            HostPage.syncFamily, "99th percentile of the member's log syncs in the last minute. Absent when there were too few."
+            HostPage.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
         ) { $0.syncTime.map { Double($0) / 1e9 } }
         each(HostPage.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
-        registry.read(HostPage.troubleFamily, "1 while this problem endangers the member of this host.") { [unowned self] in
+        registry.read(HostPage.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
             sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
                 Trouble.allCases.map {
                     .init(sight.troubles.contains($0) ? 1 : 0, [("cluster", sight.cluster), ("trouble", $0.rawValue)])
@@ -133,7 +137,9 @@ final class AgentMetrics: Sendable {
         each(HostPage.diskFreeFamily, "Free space on the file system with the data of this host's member.") {
             $0.disk.map { Double($0.freeBytes) }
         }
-        each(HostPage.diskSizeFamily, "Size of that file system.") { $0.disk.map { Double($0.sizeBytes) } }
+        each(HostPage.diskSizeFamily, "Size of the file system with the data of this host's member.") {
+            $0.disk.map { Double($0.sizeBytes) }
+        }
         registry.read(
             HostPage.certificateFamily, "Remaining validity of the certificates of this host's member."
         ) { [unowned self] in
@@ -143,7 +149,7 @@ final class AgentMetrics: Sendable {
                 }
             }
         }
-        registry.read("covey_member_lag_entries", "How far members are behind the most advanced one.") {
+        registry.read("covey_member_lag_entries", "Number of Raft entries by which each member lags behind the most advanced one.") {
             [unowned self] in
             sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
                 (sight.report?.rows ?? []).compactMap { row in
@@ -156,7 +162,9 @@ final class AgentMetrics: Sendable {
     }
 
     private func declareBackups() {
-        each("covey_backup_age_seconds", "Time since the last verified backup was taken; without one, since backups were configured.") {
+        each(
+            "covey_backup_age_seconds", "Time since the last verified backup was taken, or since backups were configured if there is none."
+        ) {
             $0.backup.map { Double($0.seconds) }
         }
         each("covey_backup_interval_seconds", "Time between two scheduled backups.") { $0.backup?.interval.map { Double($0) } }
@@ -164,15 +172,15 @@ final class AgentMetrics: Sendable {
 
     private func declareOperation() {
         let clock = clock
-        each("covey_operation_open", "1 while an operation has not ended.") { $0.operation?.state == "open" ? 1 : 0 }
-        each("covey_operation_open_seconds", "Time since the open operation began or was taken over.") { sight in
+        each("covey_operation_open", "1 while an operation is in progress or interrupted.") { $0.operation?.state == "open" ? 1 : 0 }
+        each("covey_operation_open_seconds", "Time since the open operation was started or resumed.") { sight in
             guard let operation = sight.operation, operation.state == "open" else { return 0 }
             return Double(max(0, clock().wall - operation.changed))
         }
-        each("covey_operation_failed", "1 when the last operation failed or was given up.") {
+        each("covey_operation_failed", "1 if the last operation failed or was aborted.") {
             $0.operation?.state == "failed" || $0.operation?.state == "aborted" ? 1 : 0
         }
-        each("covey_operation_epoch", "Epoch of the last operation. It only grows.") { Double($0.operation?.epoch ?? 0) }
-        each("covey_cluster_paused", "1 while operations are refused.") { $0.isPaused ? 1 : 0 }
+        each("covey_operation_epoch", "Fencing epoch of the last operation. Increases monotonically.") { Double($0.operation?.epoch ?? 0) }
+        each("covey_cluster_paused", "1 while operations are paused (covey pause).") { $0.isPaused ? 1 : 0 }
     }
 }

@@ -34,7 +34,7 @@ final class AgentPage: @unchecked Sendable {
         let usual = AddressText.isLoopback(host.address) ? host.address : "127.0.0.1"
         let place = wanted.isEmpty ? "\(AddressText.inURL(usual)):\(HostPage.browserPort)" : wanted
         guard let address = try SocketAddress.listening(at: place) else {
-            throw AgentProgram.Refused(description: "--page \(wanted): want HOST:PORT, or off")
+            throw AgentProgram.Refused(description: "--status-page \(wanted): expected HOST:PORT or off")
         }
         do {
             if AddressText.isLoopback(address.host) {
@@ -42,7 +42,7 @@ final class AgentPage: @unchecked Sendable {
             } else {
                 try server.listen(address, .certificate(objection), tls: try TLSContext(configuration))
             }
-        } catch let error as SystemError where wanted.isEmpty { return "there is no status page: \(error)" }
+        } catch let error as SystemError where wanted.isEmpty { return "status page disabled: \(error)" }
         return nil
     }
 
@@ -54,7 +54,8 @@ final class AgentPage: @unchecked Sendable {
     }
 
     private func objection(_ peer: PeerIdentity) -> String? {
-        peer.isOperator(by: folders.authority) ? nil : "this page is for operators, and \"\(peer.commonName ?? "")\" is not one"
+        peer.isOperator(by: folders.authority)
+            ? nil : "this page requires an operator certificate, and \"\(peer.commonName ?? "")\" is not an operator"
     }
 
     func stop() { server.stop() }

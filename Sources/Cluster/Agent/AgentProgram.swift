@@ -71,7 +71,7 @@ final class AgentProgram {
         guard KeyFile.exists(folders.hostFile) else {
             throw Refused(
                 description:
-                    "this host has not joined: \(folders.hostFile) is not there; on the operator's machine: covey enroll HOST"
+                    "this host is not enrolled (\(folders.hostFile) does not exist); on the operator's machine, run: covey enroll HOST"
             )
         }
         guard let json = try? JSONValue(parsing: KeyFile.read(folders.hostFile).bytes), let host = HostRecord(json)
@@ -79,7 +79,7 @@ final class AgentProgram {
             throw Refused(description: "\(folders.hostFile) cannot be read; enroll this host again")
         }
         guard let program = MemberProcess.ownProgram() else {
-            throw Refused(description: "cannot find this program in /proc")
+            throw Refused(description: "cannot find the covey binary through /proc/self/exe")
         }
         let usesSystemd = settings.supervisor.isEmpty ? SystemBus.isPresent : settings.supervisor == "systemd"
         let backend: any ServiceBackend =
@@ -128,8 +128,9 @@ final class AgentProgram {
         } catch {
             guard error.code == EADDRNOTAVAIL else { throw error }
             throw Refused(
-                description: "this host was enrolled as \(host.name) at \(host.address), which is not its address. Was the identity copied "
-                    + "from there (\(keeper.folders.identity))? To give this host its own, on the operator's machine: covey enroll HOST")
+                description: "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
+                    + "\(keeper.folders.identity) copied from that host? To give this host its own identity, run on the operator's "
+                    + "machine: covey enroll HOST")
         }
         try tellMetrics(host)
         if let news = try page?.listen(pageAddress) { Output.error("covey agent: \(news)\n") }
@@ -158,7 +159,7 @@ final class AgentProgram {
         let usual = "\(AddressText.inURL(host.address)):\(HostPage.port)"
         let wanted = metricsAddress.isEmpty ? usual : metricsAddress
         guard let address = try SocketAddress.listening(at: wanted) else {
-            throw Refused(description: "--metrics \(wanted): want HOST:PORT, or off")
+            throw Refused(description: "--metrics \(wanted): expected HOST:PORT or off")
         }
         metricsServer.router.http = { [metrics, unowned metricsServer] request, call, _ in
             let isKnown = request.path == "/metrics" && request.method == "GET"
@@ -246,14 +247,14 @@ final class AgentProgram {
             }
             if let warning = metrics.sight(member.cluster)?.warning, !warning.isEmpty { text += ", \(warning)" }
             if let operation = member.operation, operation.state == "open" {
-                text += ", op \(operation.kind) under way"
+                text += ", operation \(operation.kind) in progress"
             }
             if let news = member.certificates, news.level > .good { text += ", \(news.text)" }
             parts.append(text)
         }
         if parts.isEmpty { parts.append("\(keeper.host.name) ready, no member") }
         if let news = convergence?.news, !news.news.isEmpty, !news.isSettled {
-            parts.append("file: \(news.news.split(separator: "\n").joined(separator: " ").prefix(300))")
+            parts.append("inventory file: \(news.news.split(separator: "\n").joined(separator: " ").prefix(300))")
         }
         if !identity.isEmpty { parts.append(identity) }
         let text = parts.joined(separator: " · ")
@@ -285,7 +286,7 @@ final class AgentProgram {
 
     private static func health(_ page: Result<[UInt8], HTTPClientError>) -> String {
         switch page {
-        case .failure(let error): return "does not answer: \(error)"
+        case .failure(let error): return "unreachable: \(error)"
         case .success(let body):
             // An answer that is not JSON does not report any health.
             let json = try? JSONValue(parsing: body)

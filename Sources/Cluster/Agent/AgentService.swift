@@ -128,11 +128,11 @@ final class AgentService: @unchecked Sendable {
     ) -> Request? {
         let name = context.peer.commonName ?? ""
         guard HostKeeper.isOperator(name) || forAgents && name.hasPrefix("agent:") else {
-            server.finish(context.call, GRPCStatus(.permissionDenied, "\"\(name)\" may not ask this of an agent"))
+            server.finish(context.call, GRPCStatus(.permissionDenied, "\"\(name)\" is not authorized to make this request to an agent"))
             return nil
         }
         guard !HostKeeper.isOperator(name) || context.peer.isOperator(by: keeper.folders.authority) else {
-            let text = "\"\(name)\" was certified by a holder and not by the authority itself, so it is not an operator"
+            let text = "\"\(name)\" is not an operator: its certificate was issued by an intermediate CA, not by the root CA"
             server.finish(context.call, GRPCStatus(.permissionDenied, text))
             return nil
         }

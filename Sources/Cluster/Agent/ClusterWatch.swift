@@ -172,7 +172,7 @@ final class ClusterWatch: @unchecked Sendable {
         guard let gateway = try? Gateway(loop, local.credentials), let own = local.inventory.hosts.first(where: { $0.name == local.host })
         else { return }
         let cluster = local.sight.cluster
-        let why = "1 of 100 syncs of its log takes \(syncTime / 1_000_000) ms or more, \((target.syncTime ?? 0) / 1_000_000) ms there"
+        let why = "its WAL fsync p99 is \(syncTime / 1_000_000) ms, compared with \((target.syncTime ?? 0) / 1_000_000) ms on the target"
         let mailbox = loop.mailbox
         Task { [service] in
             let isRecorded = await service.host { keeper in
@@ -186,10 +186,13 @@ final class ClusterWatch: @unchecked Sendable {
                 .object([.init("targetID", .string(String(target.id)))]), timeoutSeconds: 10)
             let (phase, outcome) =
                 switch answer {
-                case .success(let said) where said.status == 200: ("done", "handed over to \(target.name)")
+                case .success(let said) where said.status == 200: ("done", "transferred leadership to \(target.name)")
                 case .success(let said):
-                    ("failed", "refused to hand over to \(target.name): \(String(decoding: said.body.prefix(200), as: UTF8.self))")
-                case .failure(let error): ("failed", "was asked to hand over to \(target.name), and has not answered: \(error)")
+                    (
+                        "failed",
+                        "refused to transfer leadership to \(target.name): \(String(decoding: said.body.prefix(200), as: UTF8.self))"
+                    )
+                case .failure(let error): ("failed", "did not respond to the request to transfer leadership to \(target.name): \(error)")
                 }
             HostEvent.leaderMoved(outcome, why).tell(on: local.host, of: cluster)
             _ = await service.host { keeper in

@@ -74,37 +74,37 @@ enum HostEvent {
         case .ready(let address, let supervisor):
             return Message(
                 MessageID.agentReady, .information, "agent of \(host) ready on \(address)",
-                line: "covey agent: \(host) listens on \(address), members run by \(supervisor)")
+                line: "covey agent: \(host) listening on \(address), supervisor: \(supervisor)")
         case .stepDone(let header, let step, let evidence): return Self.step(header, step, "done", evidence, line)
         case .stepFailed(let header, let step, let reason): return Self.step(header, step, "failed", reason, line)
-        case .startRefused(let reason): return Message(MessageID.identityGuard, .critical, "identity guard: \(reason)")
+        case .startRefused(let reason): return Message(MessageID.identityGuard, .critical, "server start refused: \(reason)")
         case .recordsRecovered(let folder):
             return whole(
                 MessageID.recordsRecovered, .warning,
-                "the record of \(cluster) was missing from \(folder); it was restored from what \(host) runs with")
+                "the membership ledger of \(cluster) was missing from \(folder); it was restored from the configuration on \(host)")
         case .health(let before, let now):
             return Message(MessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
         case .unitsRead(let supervisor):
             return whole(
                 MessageID.unitsRead, .notice,
-                "\(cluster): \(supervisor) had not read the latest files of its unit; now it has")
+                "\(cluster): reloaded \(supervisor) because the unit files had changed on disk")
         case .leaderMoved(let outcome, let reason):
             return whole(MessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
         case .succeeded:
             return whole(
                 MessageID.succeeded, .warning,
-                "\(cluster) was recreated while \(host) was away; the member here belongs to the old cluster, and was stopped and masked. "
-                    + "covey apply brings it back")
+                "\(cluster) was recreated while \(host) was offline; the local member belongs to the old cluster and was "
+                    + "stopped and masked. To rejoin: covey apply")
         case .trouble(let text): return here(MessageID.hostTrouble, .error, text)
-        case .troubleIsOver(let text): return here(MessageID.hostTrouble, .notice, "over: " + text)
+        case .troubleIsOver(let text): return here(MessageID.hostTrouble, .notice, "resolved: " + text)
         case .difference(let text): return here(MessageID.hostDiffers, .warning, text)
-        case .differenceIsOver(let text): return here(MessageID.hostDiffers, .notice, "over: " + text)
+        case .differenceIsOver(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
         // The code that reads the file has already told people on the host.
         case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
         case .fileNews(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
         case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
         case .certificatesAge(let news):
-            let text = news.level == .good ? "certificates of \(cluster) are good" : "\(cluster): \(news.text)"
+            let text = news.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(news.text)"
             return Message(MessageID.certificatesAge, Level(news.level), text, line: line(text))
         case .certificatesRenewed(let evidence):
             return Message(
@@ -117,16 +117,16 @@ enum HostEvent {
         case .certificatesIssued(let what):
             return Message(MessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
         case .identityAge(let news):
-            let text = news.level == .good ? "the identity of this agent is good" : news.text
+            let text = news.level == .good ? "the agent certificate is valid" : news.text
             return Message(MessageID.identityAge, Level(news.level), text, line: line(text))
         case .identityRenewed(let serial):
             return Message(
-                MessageID.identityRenewed, .notice, "identity of the agent of \(host) renewed: serial \(serial) on the wire",
-                line: line("identity renewed: serial \(serial) on the wire"), [("COVEY_RESULT", "done")])
+                MessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
+                line: line("agent certificate renewed: now serving serial \(serial)"), [("COVEY_RESULT", "done")])
         case .identityNotRenewed(let reason):
             return Message(
-                MessageID.identityNotRenewed, .warning, "identity of the agent of \(host) was not renewed: \(reason)",
-                line: line("identity was not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
+                MessageID.identityNotRenewed, .warning, "agent certificate of \(host) was not renewed: \(reason)",
+                line: line("agent certificate was not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
         }
     }
 

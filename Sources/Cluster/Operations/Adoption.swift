@@ -25,26 +25,27 @@ package struct Adoption: Procedure {
     package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async throws(FleetFailure) -> [ProcedureStep] {
         let names = fleet.inventory.voters.map(\.name)
         let certificates = ProcedureStep.step(
-            "certificates", "copied from where the servers have them, and followed when they are replaced"
+            "certificates", "copied from the servers' locations, and tracked for renewals"
         ) {
             fleet, held throws(FleetFailure) in try await fleet.certify(held, names)
         }
         // Without TLS there are none.
         return (AuthorityRole.inUse(fleet.inventory).isEmpty ? [] : [certificates]) + [
-            .step("records", "on every host; the members run as before") { fleet, held throws(FleetFailure) in
+            .step("records", "written on every host; the members keep running") { fleet, held throws(FleetFailure) in
                 var ledger = try await known(fleet)
                 ledger.take(fleet.inventory)
                 try await fleet.publish(ledger, held)
             },
-            .step("proof", "the same members by all, healthy, under their own units") { fleet, _ throws(FleetFailure) in
+            .step("verify", "all members agree on membership, are healthy, and run under their own units") {
+                fleet, _ throws(FleetFailure) in
                 for (name, agent) in await fleet.look().agents.sorted(by: { $0.key < $1.key }) where names.contains(name) && !agent.hasData
                 {
                     throw FleetFailure(
                         code: 4,
-                        text: "\(name) has no data in \(fleet.inventory.dataDirectory): give this up, correct spec.storage.dataDir, and "
-                            + "adopt the cluster again")
+                        text: "\(name) has no data in \(fleet.inventory.dataDirectory): run covey op abort, correct "
+                            + "spec.storage.dataDir, and adopt the cluster again")
                 }
-                try await fleet.wait(seconds: 60, "not all members are seen as healthy") {
+                try await fleet.wait(seconds: 60, "not all members are healthy") {
                     let view = await fleet.look()
                     return names.allSatisfy { view.members[$0]?.isHealthy == true && (view.agents[$0]?.unit?.active ?? "") == "active" }
                 }
@@ -78,7 +79,8 @@ package struct Adoption: Procedure {
     private func prove(_ fleet: Fleet, _ ledger: Ledger) async throws(FleetFailure) -> BootstrapProof.Proven {
         let proof = BootstrapProof(gateway: fleet.gateway, hosts: fleet.inventory.voters, ledger: ledger)
         do throws(BootstrapProof.Failure) { return try await proof.run(withCanary: false) } catch {
-            throw FleetFailure(code: 3, text: "\(error.description)\nMembers are asked over their JSON gateway: see --enable-grpc-gateway.")
+            throw FleetFailure(
+                code: 3, text: "\(error.description)\nCovey queries members through their JSON gateway: see --enable-grpc-gateway.")
         }
     }
 }

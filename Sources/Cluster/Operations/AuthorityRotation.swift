@@ -62,8 +62,8 @@ package struct AuthorityRotation: Procedure {
             throw FleetFailure(
                 code: 3,
                 text:
-                    "the agents of \(silent.joined(separator: ", ")) do not answer, but every host must learn about the new one. Nothing "
-                    + "was changed. Start them, or remove hosts that are gone from \(fleet.file.path)")
+                    "the agents on \(silent.joined(separator: ", ")) are unreachable, but every host must receive the new "
+                    + "CA. Nothing was changed. Start the agents, or remove retired hosts from \(fleet.file.path)")
         }
         let context = GateContext(
             inventory: fleet.inventory, ledger: ledger, isResuming: isResuming, gates: [.quorum, .members, .certificates, .clock])
@@ -97,7 +97,7 @@ package struct AuthorityRotation: Procedure {
                 try fleet.change { () throws(PKIError) in
                     try shelf.makeNext(now: fleet.authorities.now, seconds: wish.role.lifetimeSeconds(fleet.inventory))
                 }
-                fleet.events.tell("made \(shelf.names.next ?? ""), which issues no certificates yet")
+                fleet.events.tell("created \(shelf.names.next ?? ""); it does not issue certificates yet")
             case .trust(let names, let authorities):
                 try await fleet.trust(held, names, TrustOrder(role: wish.role, bundle: shelf.bundle(of: authorities)))
                 continue
@@ -106,7 +106,7 @@ package struct AuthorityRotation: Procedure {
                     try shelf.takeOver(
                         isBridged: !wish.isCompromised, operators: fleet.operatorSerials(wish.role), now: fleet.authorities.now)
                 }
-                fleet.events.tell("every host trusts both; from now on \(shelf.names.current) issues the certificates")
+                fleet.events.tell("every host trusts both CAs; \(shelf.names.current) now issues the certificates")
             case .reissue(let names):
                 try await fleet.reissue(held, names, wish.role)
                 continue
@@ -115,7 +115,7 @@ package struct AuthorityRotation: Procedure {
                 return
             case .retire:
                 try fleet.change { () throws(PKIError) in try shelf.retire() }
-                fleet.events.tell("\(wish.role == .agent ? "no agent" : "no member") accepts certificates of the old authority any more")
+                fleet.events.tell("\(wish.role == .agent ? "no agent" : "no member") accepts certificates from the old CA any more")
             case .done: return
             }
             // The shelf has changed, so this machine may present and trust other certificates now.
@@ -159,7 +159,7 @@ extension Fleet {
         var all: [String: Rotation.Host] = [:]
         for name in names {
             guard let host = Rotation.Host(try await ask(TrustQuestion(role), of: name)) else {
-                throw FleetFailure(code: 4, text: "\(name) does not report whom it trusts")
+                throw FleetFailure(code: 4, text: "\(name) did not report which CAs it trusts")
             }
             all[name] = host
         }
@@ -238,7 +238,7 @@ extension Fleet {
         for name in names {
             try await certify(held, [name], isForced: true)
             try await handshakes.prove(name)
-            events.tell(name, "shows certificates of the new authority")
+            events.tell(name, "presents certificates from the new CA")
         }
     }
 }

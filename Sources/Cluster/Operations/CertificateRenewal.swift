@@ -13,7 +13,7 @@ package struct CertificateRenewal: Procedure {
     package func steps(_ fleet: Fleet, _ held: Fleet.Held, isResuming: Bool) async -> [ProcedureStep] {
         let members = await fleet.look().ledger?.members.map(\.name) ?? []
         let hosts = arguments.words
-        return hosts.filter(members.contains).map { host in .renewal("renew \(host)", "the member shows the new certificate", of: host) }
+        return hosts.filter(members.contains).map { host in .renewal("renew \(host)", "the member presents the new certificate", of: host) }
             + [
                 .part { fleet, held throws(FleetFailure) in
                     let failed = await fleet.identities.renew(held, hosts, onlyDue: false).sorted { $0.key < $1.key }

@@ -66,7 +66,7 @@ package struct ClusterChange: Sendable {
             plan.unwell.allSatisfy(\.mayBeComing)
         else { return plan }
         let members = fleet.inventory.hosts.filter { host in plan.unwell.contains { $0.host == host.name } }
-        let what = members.map(\.name).joined(separator: ", ") + (members.count == 1 ? " does not serve" : " do not serve")
+        let what = members.map(\.name).joined(separator: ", ") + (members.count == 1 ? " is not healthy" : " are not healthy")
         do throws(FleetFailure) {
             try await fleet.wait(seconds: Self.patience, what, every: .milliseconds(500)) {
                 await fleet.members(members).values.allSatisfy(\.isHealthy)
@@ -91,7 +91,7 @@ package struct ClusterChange: Sendable {
             Output.data(plan.text(fleet.inventory))
         }
         if let program = wish.program, program.isUnsigned, plan.kind != .nothing {
-            Output.data("! \(program.slot) IS NOT SIGNED by anybody; spec.server.artifact.allowUnsigned lets it run all the same\n")
+            Output.data("! \(program.slot) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
         }
     }
 
@@ -107,7 +107,7 @@ package struct ClusterChange: Sendable {
         let view = await fleet.look()
         let plan = try decide(wish, fleet, view)
         guard plan.hash == first.hash else {
-            throw FleetFailure(code: 3, text: "the cluster has changed since the plan was made; plan again")
+            throw FleetFailure(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
         }
         if let gates { try await fleet.pass(gates, wish.overrides, view, isSecondLook: true) }
         if plan.kind != .nothing { try await fleet.founding.clearVoid(held, view) }

@@ -9,7 +9,7 @@ extension Inventory {
         guard engine.program != nil, let host = hosts.first(where: { wanted.contains($0.name) && $0.isOnlyWatched }) else { return }
         throw FleetFailure(
             code: 3,
-            text: "\(host.name) is run by \(host.unit ?? ""), which runs more than it. Covey looks after it and never stops it: "
-                + "that is for whoever set it up (docs/kubernetes.md). Nothing was changed.")
+            text: "\(host.name) runs under \(host.unit ?? ""), which also runs other workloads. Covey monitors such a member but "
+                + "never stops it (see docs/kubernetes.md). Nothing was changed.")
     }
 }

@@ -29,7 +29,7 @@ package struct LeaderMove: Procedure {
         return [
             .part { [target] fleet, _ throws(FleetFailure) in
                 let leader = try await fleet.leadership.move(to: target, ledger)
-                fleet.events.tell("\(target) leads; before: \(leader)")
+                fleet.events.tell("\(target) is now the leader (previously \(leader))")
             }
         ]
     }

@@ -97,7 +97,7 @@ extension InventoryFile {
         } catch {
             throw FleetFailure(code: 3, text: "with engine \(engine) the inventory is not valid:\n\(error)\nNothing was changed.")
         }
-        throw FleetFailure(code: 3, text: "\(path) says engine \(inventory.engine.name): write engine: \(engine) under spec.server")
+        throw FleetFailure(code: 3, text: "\(path) specifies engine \(inventory.engine.name): set engine: \(engine) under spec.server")
     }
 }
 
@@ -112,9 +112,9 @@ extension Fleet {
             // A file that is no longer valid, or was changed, is left to its author.
             guard let other = try? InventoryFile.parse(there.bytes, path), let changed = try? other.with(engine: engine, written).1,
                 changed == text
-            else { return events.tell("! \(path) has changed in the meantime: make sure that it says engine: \(engine)") }
+            else { return events.tell("! \(path) was modified during the migration: make sure that it specifies engine: \(engine)") }
             try KeyFile.write(Array(changed.utf8), to: path, mode: there.mode & 0o777)
-            events.tell("\(path) says engine: \(engine)")
+            events.tell("updated \(path) to engine: \(engine)")
         } catch { throw FleetFailure(code: 3, text: "\(error)\nNothing was changed.") }
     }
 }

@@ -87,12 +87,14 @@ extension Fleet {
     /// Judges gates in the middle of an operation. A gate that refuses stops the operation there.
     private func pass(_ gates: [Gate], before step: String, _ held: Held) async throws(FleetFailure) {
         let view = await look()
-        guard let ledger = view.ledger else { throw FleetFailure(code: 4, text: "not done: \(step). No agent knows the cluster any more") }
+        guard let ledger = view.ledger else {
+            throw FleetFailure(code: 4, text: "stopped before step \(step): no agent has a record of the cluster")
+        }
         let context = GateContext(inventory: inventory, ledger: ledger, isResuming: true, gates: gates)
         let report = GateReport(
             verdicts: context.verdicts(await gateSight.facts(context, view, isSecondLook: true)),
             overrides: Overrides(recorded: held.operation.arguments))
         news.tell { $0.note(report) }
-        guard report.refusals.isEmpty else { throw FleetFailure(code: 4, text: "not done: \(step).\n\(report.refusal)") }
+        guard report.refusals.isEmpty else { throw FleetFailure(code: 4, text: "stopped before step \(step).\n\(report.refusal)") }
     }
 }

@@ -54,11 +54,11 @@ package struct Upgrade: Procedure {
                 // A member whose trial was interrupted completes it now, before the next one is touched.
                 if let last = changed.last { try await fleet.restarts.proveAgain(held, last, members, for: first) }
                 if behind.isEmpty {
-                    fleet.events.tell("every member runs \(Set(slots.values).sorted().joined(separator: ", "))")
+                    fleet.events.tell("every member already runs \(Set(slots.values).sorted().joined(separator: ", "))")
                 } else {
                     let destination = Restarts.Destination.staged(slots, canary: changed.isEmpty ? first : fleet.soak)
                     try await fleet.restarts.roll(held, only: nil, among: behind, into: destination)
-                    fleet.events.tell("the way back: covey rollback. To give it up, when all is well: covey finalize")
+                    fleet.events.tell("to revert: covey rollback. To make the upgrade permanent: covey finalize")
                 }
                 try await fleet.programs.spreadInventory(held)
             }
@@ -112,7 +112,7 @@ package struct Finalization: Procedure {
         }
         // This comes first, because an older program would refuse data in the new format.
         return [
-            .step("give up the way back", "covey rollback has nothing to go back to") { fleet, held throws(FleetFailure) in
+            .step("disable rollback", "rollback targets removed") { fleet, held throws(FleetFailure) in
                 for name in held.hosts.sorted() { try await fleet.order(LeadBack(), held, on: name) }
             }
         ] + raising
@@ -157,7 +157,7 @@ extension ProgramDelivery {
         let digest = inventory.digest.hex
         guard view.agents.values.contains(where: { $0.inventoryDigest != digest }) else { return }
         guard view.agents.values.allSatisfy({ $0.differences.isEmpty && !$0.needsRestart }) else {
-            return events.tell("\(file.path) changes more than the program: covey apply")
+            return events.tell("\(file.path) has changes other than the release; apply them with: covey apply")
         }
         ledger.take(inventory)
         try await fleet.publish(ledger, held)

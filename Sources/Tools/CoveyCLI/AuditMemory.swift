@@ -52,7 +52,7 @@ struct AuditMemory {
                 return .init(host, .object([.init("record", .number(anchor.record)), .init("hash", .string(anchor.hash))] + again))
             })
         do throws(PKIError) { try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
-            Output.problem("the last records seen could not be saved: \(error)", of: "audit")
+            Output.problem("cannot save the last verified audit records: \(error)", of: "audit")
         }
     }
 }

@@ -47,7 +47,7 @@ struct AuthorityArchive {
             try unsealer.finish(into: &archive)
         } catch { throw .library(what: source, reason: error.description) }
         guard let files = BundledFile.read(archive), let read = AuthorityArchive(files) else {
-            throw .library(what: source, reason: "has no authorities in it")
+            throw .library(what: source, reason: "contains no CAs")
         }
         self = read
     }
@@ -63,7 +63,7 @@ struct AuthorityArchive {
     /// Places either everything or nothing, because the folder gets its final name last.
     func place(in folder: StateFolder, of cluster: String) throws(PKIError) {
         guard !KeyFile.exists(folder.pki) else {
-            throw .library(what: folder.pki, reason: "exists already, and authorities are not replaced; move it away if it is not needed")
+            throw .library(what: folder.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
         }
         let place = "\(folder.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
         defer {
@@ -80,7 +80,7 @@ struct AuthorityArchive {
         let authority = try CertificateAuthority(
             certificate: Certificate.load(place + "/agent-ca.crt")[0], key: PrivateKey.load(place + "/agent-ca.key", mustBePrivate: true))
         guard authority.certificate.organizations == [cluster] else {
-            throw .library(what: authority.certificate.subject, reason: "is of another cluster than \(cluster)")
+            throw .library(what: authority.certificate.subject, reason: "does not belong to cluster \(cluster)")
         }
         guard unsafe rename(place, folder.pki) == 0 else { throw .file(SystemError("rename", place)) }
         Folder.sync(of: folder.pki)

@@ -88,7 +88,7 @@ extension FleetCommand {
         do {
             let loop = try EventLoop()
             let soak = values.option("soak") == nil ? Duration.seconds(0) : .nanoseconds(values.duration("soak"))
-            let budget = values.option("budget") == nil ? Fleet.budgetDefault : values.duration("budget")
+            let budget = values.option("catch-up-timeout") == nil ? Fleet.budgetDefault : values.duration("catch-up-timeout")
             let interruption = Interruption()
             let signals = try interruption.watch(loop, EventLines(inventory))
             let fleet = try Fleet(file, folder, loop, soak: soak, budget: budget, interruption: interruption)

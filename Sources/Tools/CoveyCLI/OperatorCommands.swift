@@ -10,31 +10,33 @@ package enum OperatorCommands {
         .up, .status, .page, .top, .who, .validate, .plan, .firstInventory, .schema, .render,
         .enroll, .apply,
         .group(
-            "member", "members of a cluster",
+            "member", "add, remove, replace and list members",
             [.addMembers, .removeMembers, .replaceMember, .rebuildMember, .listMembers, .moveLeader]),
         .restart, .upgrade, .rollback, .finalize, .adopt, .migrate,
         .group(
-            "certs", "certificates",
+            "certs", "list, renew, verify and rotate certificates",
             [.listCertificates, .renewCertificates, .repairCertificates, .verifyCertificates, .rotateAuthority, .listClients]),
-        .group("ca", "authorities", [.listAuthorities, .distributeAuthorities, .exportAuthorities, .importAuthorities]),
         .group(
-            "operator", "people who work on the cluster from machines of their own",
+            "ca", "list, distribute, export and import CAs",
+            [.listAuthorities, .distributeAuthorities, .exportAuthorities, .importAuthorities]),
+        .group(
+            "operator", "grant other people access to manage the cluster from their own machines",
             description: """
-                Nobody copies the folder with the authorities. A colleague types `covey operator request`, sends what it prints (nothing in
-                it is secret), and gets back what `covey operator add` prints, for `covey operator accept`.
+                The CA keys are never copied. A colleague runs `covey operator request` and sends you its output, which is not
+                secret. You run `covey operator add` and send its output back, and they install it with `covey operator accept`.
                 """,
             [.requestOperator, .addOperator, .acceptOperator, .listOperators, .revokeOperator]),
         .group(
-            "backup", "take, list, read, prove and prune backups",
+            "backup", "take, list, read, verify and prune backups",
             [.listBackups, .getBackup, .backUpNow, .verifyBackup, .pruneBackups]),
         .audit,
         .group(
-            "artifact", "programs in version slots: who signed them, and what is installed where",
+            "artifact", "sign and verify release binaries, and list the installed releases",
             [.makeSigningKey, .signProgram, .verifyProgram, .listPrograms]),
         .preflight, .doctor,
-        .group("op", "operations", [.listOperations, .showOperation, .resumeOperation, .abortOperation]),
+        .group("op", "list, show, resume and abort operations", [.listOperations, .showOperation, .resumeOperation, .abortOperation]),
         .group(
-            "recover", "after a majority of the members was lost: bring them back, or continue with what is left",
+            "recover", "recover from quorum loss (disaster recovery)",
             [.planRecovery, .applyRecovery]),
         .restore,
         .pause, .resume, .decommission, .environment, .kubeadm.with([.restoreControlPlane]),

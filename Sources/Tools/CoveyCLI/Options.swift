@@ -4,21 +4,21 @@ import CLI
 import Operations
 
 enum Options {
-    static let file = Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory.")
+    static let file = Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory file.")
     static let state = Option(
         "state-dir", .text, default: stateFolder,
-        "Folder with the certificate authorities and your operator identity. COVEY_STATE_DIR sets it, too.")
+        "Directory with the CAs and your operator certificates. Can also be set with COVEY_STATE_DIR.")
     static let usual = [file, state]
 
     static let soak = Option("soak", .duration, default: "30s", "How long to wait after each member.")
     static let confirmPlan = Option(
-        "confirm-plan", .text, "The hash of a plan that needs confirmation because it puts the member data of hosts at risk.")
+        "confirm-plan", .text, "Confirm a plan that puts member data at risk, by giving its hash.")
     static let overrides = [
-        Option("override", .list, "Gates to skip on your own responsibility: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),
-        Option("reason", .text, "The reason, recorded with the operation."),
+        Option("override", .list, "Safety checks to skip at your own risk: ALARM, BACKUP, CAUGHTUP, CERT, CLOCK, DISK, QUORUM, VERSION."),
+        Option("reason", .text, "Reason for the override, recorded with the operation."),
     ]
     static let budget = Option(
-        "budget", .duration, default: "30m0s", "How long a new member may take to catch up before it is removed again.")
+        "catch-up-timeout", .duration, default: "30m0s", "How long a new member may take to catch up before it is removed again.")
     /// The options of commands that remove members.
     static let leaving =
         [
@@ -33,7 +33,7 @@ enum Options {
     // MARK: Of clusters on this machine
 
     static let localFile = Option("file", .text, shorthand: "f", "The inventory, if it is not given as an argument.")
-    static let localState = Option("state-dir", .text, default: stateFolder, "Folder that holds local clusters.")
+    static let localState = Option("state-dir", .text, default: stateFolder, "Directory that holds local clusters.")
 
     /// The folder in which `covey up` keeps clusters, and an operator's machine its identities.
     static let stateFolder = ".covey"

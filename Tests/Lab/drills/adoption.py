@@ -71,7 +71,7 @@ class Adopted(Upstream):
         done = subprocess.run(
             [
                 self.program, "adopt", self.endpoints[0], f"--cacert={self.client_authority}", f"--cert={self.operator_certificate}",
-                f"--key={self.operator_key}", "--through", self.doors(self.everywhere), *words,
+                f"--key={self.operator_key}", "--remote-shell", self.doors(self.everywhere), *words,
             ], cwd=self.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=300)
         return judged(("adopt", *words), done.returncode, status, done.stdout)
 
@@ -138,7 +138,7 @@ def it_is_adopted_without_a_restart(stage):
     fleet.adopt("--yes")
     expect(fleet.processes() == before, "a second adoption started a member again")
     # An agent that has much to do says nothing for a moment.
-    until(lambda: "by others" in fleet.operate("certs", "ls"), 60, "the certificates are not known", pause=1)
+    until(lambda: "external, in " in fleet.operate("certs", "ls"), 60, "the certificates are not known", pause=1)
     return ", ".join(f"{name} {time}" for name, time in re.findall(r"\] \d/3 (\w+)  .*  ([\d.]+ s)", done))
 
 

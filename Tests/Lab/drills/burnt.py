@@ -78,7 +78,7 @@ def restore(fleet, home, place):
     words = ["nsenter", "-t", fleet.lab.holder, "-n", "--", "unshare", "--mount", "--"]
     words += ["sh", "-c", 'mount --bind "$0" ~ && exec "$@"', home, "env", "-C", fleet.folder, fleet.program]
     words += ["restore", *place, "--identity", key, "--to", fleet.inventory]
-    words += ["--through", fleet.doors(fleet.everywhere), "--confirm", NAME]
+    words += ["--remote-shell", fleet.doors(fleet.everywhere), "--confirm", NAME]
     try:
         done = subprocess.run(list(map(str, words)), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
     except subprocess.TimeoutExpired as late:

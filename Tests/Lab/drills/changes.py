@@ -64,7 +64,7 @@ def authorities_are_exchanged_without_a_restart(stage):
     fleet.agent_is_up(victim)
     fleet.operate("certs", "rotate-ca", "agent")
     # The writer and the watcher are clients like any others.
-    exchange = ("certs", "rotate-ca", "client", "--quiet", "0s")
+    exchange = ("certs", "rotate-ca", "client", "--quiet-period", "0s")
     said = fleet.operate(*exchange, status=4)
     expect(re.search(r"root +10\.73\.0\.1 +now", said), f"who still needs the old authority is not named:\n{said}")
     expect("G2" in issuer(fleet, victim), f"{victim.name} shows a certificate of {issuer(fleet, victim)}")
@@ -147,7 +147,7 @@ def a_program_that_fails_is_taken_back(stage):
     programs.script("broken", "exit 0", "echo no such luck >&2; exit 1")
     said = fleet.operate(*UPGRADE, status=1)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs the program it had before" in said, f"{touched} were restarted:\n{said}")
+    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
     expect(touched[0] != fleet.leader().name, "the leader was the first")
     told = [(hook, f"restart {touched[0]}") for hook in ("beforeStep", "onFailure")]
     expect(programs.steps() == told, f"hooks were not told of {told}")
@@ -163,7 +163,7 @@ def a_slow_program_is_taken_back(stage):
     programs.script("slow", "exit 0", 'export COVEY_FAILPOINTS=log.sync=delay:20@1+; exec /usr/bin/covey "$@"')
     said = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
-    expect(len(touched) == 1 and f"{touched[0]} runs the program it had before" in said, f"{touched} were restarted:\n{said}")
+    expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
     expect("half as much again as its neighbours" in said, f"it does not say why:\n{said}")
     programs.none()
     return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
@@ -177,7 +177,7 @@ def members_get_another_program_and_the_old_one_back(stage):
     programs, first = Programs(fleet), pids(fleet)
     programs.next()
     command = fleet.begin(*UPGRADE)
-    canary = command.wait_for(r"(h\d) +serves, and has \d+ s to prove itself")[1]
+    canary = command.wait_for(r"(h\d) +healthy; observing it as a canary for \d+ s")[1]
     interrupt(command)
     said = command.end(4)
     expect("STOPPED: interrupted" in said and "covey op resume" in said, f"it does not say how to go on:\n{said}")
@@ -189,13 +189,13 @@ def members_get_another_program_and_the_old_one_back(stage):
     if "STOPPED" in said:
         fleet.agent_is_up(victim)
         said += fleet.operate("op", "resume", "--soak", "1s")
-    proven = set(re.findall(r"(h\d) +does as well as its neighbours", said))
+    proven = set(re.findall(r"(h\d) +canary passed", said))
     expect(proven == set(first), f"only {proven} have proven themselves:\n{said}")
     expect(all(pid != first[name] for name, pid in pids(fleet).items()), "not all members were restarted")
     expect("Nothing to do" in fleet.operate("apply"), "apply has something to do after the upgrade")
     there, since = quietest(stage, begun), time.monotonic()
     said = fleet.operate("finalize")
-    expect("covey rollback leads to" in said, f"it does not say what is given up:\n{said}")
+    expect("rollback target" in said, f"it does not say what is given up:\n{said}")
     fleet.operate("rollback", status=3)
     # To that of the hosts' own package, and back.
     programs.none()

@@ -76,7 +76,7 @@ class Fleet(Cluster):
 
     def enroll(self, *hosts):
         names = [host.name for host in hosts]
-        run(["env", "-C", self.folder, self.program, "enroll", *names, "--through", self.doors(hosts)])
+        run(["env", "-C", self.folder, self.program, "enroll", *names, "--remote-shell", self.doors(hosts)])
         for host in hosts:
             self.agent_is_up(host)
 

@@ -33,10 +33,10 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
     leader.run(["sh", "-c", f"mv {FOLDER}/tls/client.crt /var/tmp/client.crt"])
     masked.run(["systemctl", "mask", "--now", UNIT])
     said = fleet.operate("status", status=12)
-    for words in (f"{edited.name}: {FOLDER}/server.yaml has other settings: snapshot-count", f"{masked.name}: its server is masked"):
+    for words in (f"{edited.name}: {FOLDER}/server.yaml has other settings: snapshot-count", f"{masked.name}: the server unit is masked"):
         expect(words in said, f"status does not say {words!r}:\n{said}")
     said = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
-    for words in ("- snapshot-count: 7", f"{leader.name}  certificate client: there is none", f"repair {masked.name}: enable and start"):
+    for words in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
         expect(words in said, f"the plan does not show {words!r}:\n{said}")
     fleet.operate("apply")
     fleet.wait_healthy()
@@ -57,9 +57,9 @@ def a_fresh_checkout_takes_nothing_over(stage):
     fleet = stage.cluster
     shown = {host.name: host.text("sha256sum", "/etc/covey/agent/ca.crt", f"{FOLDER}/tls/peer.crt") for host in fleet.hosts}
     # Its way into a host is the lab's, as that of any `enroll`.
-    words = ["env", "-C", fleet.folder, fleet.program, "enroll", "--state-dir", "colleague", "--through", fleet.doors(fleet.everywhere)]
+    words = ["env", "-C", fleet.folder, fleet.program, "enroll", "--state-dir", "colleague", "--remote-shell", fleet.doors(fleet.everywhere)]
     done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=120)
-    expect(done.returncode == 3 and "belongs to" in done.stdout, f"a stranger enrolled hosts: exit {done.returncode}\n{done.stdout}")
+    expect(done.returncode == 3 and "enrolled with" in done.stdout, f"a stranger enrolled hosts: exit {done.returncode}\n{done.stdout}")
     said = fleet.operate("certs", "renew", fleet.hosts[0].name, "--state-dir", "colleague", status=(1, 3))
     expect("covey operator request" in said, f"nobody tells the colleague how to be let in:\n{said}")
     for host in fleet.hosts:
@@ -115,7 +115,7 @@ def all_commands_speak_one_language(stage):
         expect(done.returncode == code, f"covey {' '.join(words)} -o json: exit {done.returncode}, not {code}:\n{done.stdout}")
         said = json.loads(done.stdout)
         expect(said["schemaVersion"] == 1 and (code == 0 or said["exitCode"] == code and said["problem"]), f"{words}: {said}")
-    for words, refusal in ((["apply", "--reason", "x"], "does nothing without"), (["restart", "h1", "h2"], "it takes only")):
+    for words, refusal in ((["apply", "--reason", "x"], "has no effect without"), (["restart", "h1", "h2"], "this command takes only")):
         expect(refusal in fleet.operate(*words, status=2), f"covey {' '.join(words)} is not refused for what would do nothing")
     right = fleet.inventory.read_text()
     fleet.inventory.write_text(right.replace("quota: 256MiB", "quota: 300MiB"))
@@ -137,7 +137,7 @@ def data_that_is_gone_below_a_running_member_is_told(stage):
     try:
         begun = time.monotonic()
         said = fleet.operate("status", status=12)
-        expect(f"{host.name}: /var/lib/covey/{NAME}/member is gone, and its server still runs" in said, f"status does not say it:\n{said}")
+        expect(f"{host.name}: /var/lib/covey/{NAME}/member is missing, but the server is still running" in said, f"status does not say it:\n{said}")
         promises.status_says(host, AGENT, "ITS DATA IS GONE")
         took = time.monotonic() - begun
         promises.the_cluster_is_not_healthy(other, "AT-RISK")
@@ -158,14 +158,14 @@ def a_full_disk_and_a_server_in_circles_are_told(stage):
     begun = time.monotonic()
     host.fill_disk()
     try:
-        told(fleet, f"{host.name}: 0 MiB are free in /var/lib/covey/{NAME}")
+        told(fleet, f"{host.name}: only 0 MiB free in /var/lib/covey/{NAME}")
         promises.status_says(host, AGENT, "THE DISK WITH ITS DATA IS FULL")
         full = time.monotonic() - begun
     finally:
         host.empty_disk()
     end_again_and_again(host)
     third = time.monotonic()
-    told(fleet, f"{host.name}: its server was restarted ")
+    told(fleet, f"{host.name}: the server was restarted ")
     promises.status_says(other, AGENT, "cluster AT-RISK")
     circles = time.monotonic() - third
     # A start by a person counts anew.

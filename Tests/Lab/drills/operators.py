@@ -32,7 +32,7 @@ MOMENTS = {
     "there is a learner": lambda listed: listed is not None,
     "there is a voter more": lambda listed: listed == {"learner": False},
     "the spare is added": r"\[ok \] 2/3 add",
-    "the old data is set aside": r"  data: ",
+    "the old data is set aside": r"  data quarantined: ",
     "the old member is removed": r"\[ok \] 3/3 remove",
 }
 
@@ -102,7 +102,7 @@ def a_change_goes_on_with_the_inventory_it_began_with(stage):
         said = fleet.operate("op", "resume")
     finally:
         fleet.inventory.write_text(right)
-    expect("was begun with another inventory" in said, f"it does not say by which inventory it goes on:\n{said}")
+    expect("was started with an inventory that differs" in said, f"it does not say by which inventory it goes on:\n{said}")
     expect(fleet.listed(new, kept) == {"learner": False}, f"{new.name} is no voter")
     expect(str(256 << 20) in new.text("cat", f"/etc/covey/{NAME}/server.yaml"), f"{new.name} has settings that were written later")
     fleet.now(*kept, new)

@@ -131,7 +131,7 @@ def nobody_is_removed_while_one_that_stays_is_cut_off(stage):
     """It answers the operator, and no other member. What is left is what the members say of each other."""
     fleet, new = stage.cluster, stage.cluster.spare
     cut, old = fleet.followers()
-    command = fleet.begin("member", "replace", old.name, new.name, "--budget", "10s")
+    command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "10s")
     command.wait_for(r"\[ok \] \d+/\d+ prepare ")
     cut.partition([host for host in fleet.everywhere if host is not cut])
     said = command.end(status=(1, 3, 4))

@@ -76,7 +76,7 @@ def a_slow_learner_is_not_promoted(stage):
     old, new = fleet.followers()[0], fleet.spare
     new.throttle(MEGABYTE)
     members = {host.name for host in fleet.hosts}
-    command = fleet.begin("member", "replace", old.name, new.name, "--budget", "8s")
+    command = fleet.begin("member", "replace", old.name, new.name, "--catch-up-timeout", "8s")
     until(lambda: fleet.listed(new, fleet.hosts), 60, f"{new.name} does not become a learner")
     # It is slow; the learner must stay one for as long as the command runs.
     roles = set()
@@ -191,7 +191,7 @@ def a_leader_hands_over_because_its_disk_is_slow(stage):
         words = ["journalctl", "--no-pager", "-o", "json", f"--since=@{since:.3f}", f"MESSAGE_ID={MOVED}"]
         told = until(lambda: slow.text(*words), 20, f"the journal of {slow.name} does not say why")
         entry = json.loads(told.splitlines()[-1])
-        expect(entry["COVEY_MEMBER"] == slow.name and "handed over to" in entry["MESSAGE"], f"it says something else: {entry}")
+        expect(entry["COVEY_MEMBER"] == slow.name and "transferred leadership to" in entry["MESSAGE"], f"it says something else: {entry}")
         expect("move-leader" in fleet.operate("audit"), "the audit log does not have it")
     finally:
         slow.normal_sync(UNIT)

@@ -111,7 +111,7 @@ def a_name_that_means_another_host_is_named(stage):
     try:
         enroll(kept.replace(f"address: {named.address}", f"address: {name}"))
         said = operate("preflight", status=1)
-        for host, meaning in ((wrong, f"({name} is {right.address} there)"), (blind, f"{name} cannot be resolved there")):
+        for host, meaning in ((wrong, f"({name} resolves to {right.address} on that host)"), (blind, f"{name} cannot be resolved on that host")):
             lines = [line for line in said.splitlines() if line.startswith(f"FAIL agents.handshake {host.name}: ")]
             told = lines and f"{named.name} port 2378" in lines[0] and meaning in lines[0]
             expect(told, f"it does not say what {host.name} makes of it:\n{said}")
@@ -120,7 +120,7 @@ def a_name_that_means_another_host_is_named(stage):
         # Who leaves need not get through to anybody.
         told = [host for host in (wrong, blind) if host != old]
         for host in told:
-            expect(f"{host.name} does not reach {named.name} port 2378" in said, f"the gate does not name {host.name}:\n{said}")
+            expect(f"{host.name} cannot reach {named.name} port 2378" in said, f"the gate does not name {host.name}:\n{said}")
         expect("CERT" in said and "nothing was changed" in said, f"the gate is not named:\n{said}")
     finally:
         for host, text in before.items():

@@ -118,7 +118,7 @@ class Lab:
         return run(self.entering(words), **options)
 
     def doors(self, folder, hosts):
-        """A shell on each host, as over ssh, for --through; HOST stands for its name. Made anew: a host that was started again is
+        """A shell on each host, as over ssh, for --remote-shell; HOST stands for its name. Made anew: a host that was started again is
         another process."""
         for host in hosts:
             door = Path(folder) / f"enter-{host.name}"

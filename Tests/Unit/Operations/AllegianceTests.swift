@@ -45,9 +45,10 @@ import Testing
         #expect(try enroll(first) == nil)
         #expect(try enroll(first) == nil, "its own authority may do so again")
         let before = try KeyFile.read(folders.certificate).bytes
-        #expect(try enroll(second)?.contains("this host belongs to \"main agent CA\"") == true)
+        #expect(try enroll(second)?.contains("this host is already enrolled with the CA \"main agent CA\"") == true)
         let tokens = EnrolmentTokens(folder: folders.identity + "/releases")
-        #expect(try enroll(second, release: "00000000." + String(repeating: "0", count: 32))?.contains("was not printed by") == true)
+        #expect(
+            try enroll(second, release: "00000000." + String(repeating: "0", count: 32))?.contains("was not created on this host") == true)
         #expect(try KeyFile.read(folders.certificate).bytes == before && folders.authorityIs(first))
         #expect(throws: JoinCommand.Refused.self) { try Allegiance(folders).check(pin: "", release: "") }
         let token = try tokens.make(for: "this host", lifetimeSeconds: 60, now: Int64(time(nil)))

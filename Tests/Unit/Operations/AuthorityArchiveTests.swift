@@ -30,7 +30,7 @@ import Testing
         #expect(refused?.description.contains("no key can decrypt the file") == true)
         let archive = try AuthorityArchive(sealed: sealed, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.place(in: folder("two", "other"), of: "other") }
-        #expect(foreign?.description.contains("of another cluster than other") == true)
+        #expect(foreign?.description.contains("does not belong to cluster other") == true)
         #expect(Folder.names(in: folder("two", "other").root).isEmpty, "nothing is left of what was refused")
 
         try archive.place(in: folder("two"), of: "main")
@@ -40,6 +40,6 @@ import Testing
         #expect(Set(made.book.all(now: made.now).map(\.serial)).isSubset(of: there.book.all(now: made.now).map(\.serial)))
         #expect(try KeyFile.read(folder("two").pki + "/agent-ca.key").mode & 0o077 == 0)
         let again = #expect(throws: PKIError.self) { try archive.place(in: folder("two"), of: "main") }
-        #expect(again?.description.contains("exists already") == true)
+        #expect(again?.description.contains("already exists") == true)
     }
 }

@@ -19,13 +19,13 @@ import Testing
     private static let tree = VerbTree(OperatorCommands.all + AgentCommands.all(refusal: { _ in nil }))
 
     @Test(arguments: [
-        Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run does nothing with --cluster"),
-        Case(words: ["apply", "--reason", "x"], complaint: "--reason does nothing without --override"),
+        Case(words: ["decommission", "--cluster", "--confirm", "main", "--dry-run"], complaint: "--dry-run has no effect with --cluster"),
+        Case(words: ["apply", "--reason", "x"], complaint: "--reason has no effect without --override"),
         Case(words: ["pause", "--reason", "x"]), Case(words: ["apply", "a.yaml"]),
-        Case(words: ["apply", "a.yaml", "b.yaml"], complaint: "it takes only [INVENTORY]: b.yaml"),
-        Case(words: ["restart", "kv1", "kv2"], complaint: "it takes only [HOST]: kv2"),
-        Case(words: ["enroll", "--ttl", "1m"], complaint: "--ttl does nothing without --token"),
-        Case(words: ["schema", "now"], complaint: "it takes no arguments: now"), Case(words: ["certs", "renew", "a", "b", "c"]),
+        Case(words: ["apply", "a.yaml", "b.yaml"], complaint: "this command takes only [INVENTORY]: b.yaml"),
+        Case(words: ["restart", "kv1", "kv2"], complaint: "this command takes only [HOST]: kv2"),
+        Case(words: ["enroll", "--ttl", "1m"], complaint: "--ttl has no effect without --token"),
+        Case(words: ["schema", "now"], complaint: "this command takes no arguments: now"), Case(words: ["certs", "renew", "a", "b", "c"]),
     ]) func `what would do nothing is refused`(_ example: Case) throws {
         guard case .run(let command) = try CommandLineParser(Self.tree.command, prefixMatching: false).parse(example.words) else {
             Issue.record("\(example.words) is help")

@@ -16,7 +16,7 @@ import Testing
         init() throws {
             fleet = try FleetTests.Fleet()
             try write(1)
-            let enrolled = fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST")
+            let enrolled = fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST")
             try #require(enrolled.status == 0, "\(enrolled.output)")
         }
 
@@ -70,7 +70,7 @@ import Testing
         fleet.kill("n1")
         hosts.start("n1")
         try #require(hosts.settled(1), "\(fleet.log("n1"))\n\(fleet.log("n2"))")
-        #expect(fleet.log("n1").contains("this host continues converge-"))
+        #expect(fleet.log("n1").contains("this host is resuming converge-"))
         #expect(try fleet.etcdctl("put", "greeting", "hello").output == "OK\n")
         let status = fleet.covey("status")
         #expect(status.status == 0 && status.output.hasPrefix("main  HEALTHY  voters 3"), "\(status.output)")
@@ -146,12 +146,12 @@ import Testing
 
         try hosts.write(2)
         for host in Self.names { try hosts.place(hosts.text(2), on: host) }
-        #expect(hosts.tells("n1", "failed, and will be tried again: STOPPED") || hosts.tells("n1", "the agent of n3 does not answer"))
+        #expect(hosts.tells("n1", "failed, will retry: STOPPED") || hosts.tells("n1", "the agent of n3 does not answer"))
         fleet.kill("n3")
         #expect(hosts.tells("n1", "waiting: the agent of n3 does not answer"), "\(fleet.log("n1"))")
         hosts.start("n3")
         try #require(hosts.settled(2), "\(fleet.log("n1"))\n\(fleet.log("n3"))")
-        #expect(fleet.log("n1").contains("this host continues converge-"))
+        #expect(fleet.log("n1").contains("this host is resuming converge-"))
         let list = fleet.covey("member", "ls").output
         #expect(list.split(separator: "\n").filter { $0.contains(" ok ") }.count == 3, "\(list)")
         #expect(try fleet.etcdctl("get", "greeting").output == "greeting\nhello\n")

@@ -19,6 +19,6 @@ import Testing
 
     @Test func `a name nobody knows is called that`() {
         // Reserved: RFC 6761.
-        #expect(EdgeCheck.resolved("nobody.invalid").contains("nobody.invalid cannot be resolved there"))
+        #expect(EdgeCheck.resolved("nobody.invalid").contains("nobody.invalid cannot be resolved on that host"))
     }
 }

@@ -50,7 +50,7 @@ extension FleetTests {
     func `a program whose calls fail, and one that changes data, are taken back`() throws {
         let fleet = try Fleet()
         let folder = fleet.folder
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
@@ -69,7 +69,7 @@ extension FleetTests {
         try name("failing", "export COVEY_FAILPOINTS=member.propose=error:EIO@1+", in: fleet)
         let failing = fleet.covey("upgrade", "--canary", "5m")
         #expect(failing.status == 1 && failing.output.contains(" calls to n1 failed in the last minute, "), "\(failing.output)")
-        #expect(failing.output.contains("n1 runs the program it had before"), "\(failing.output)")
+        #expect(failing.output.contains("n1 runs its previous release again"), "\(failing.output)")
         _ = writes.end("TERM")
         #expect(try fleet.etcdctl("put", "a", "b").status == 0)
 
@@ -77,10 +77,10 @@ extension FleetTests {
         let upgrade = UpProcess(
             ["--canary", "5m", "-f", folder + "/cluster.yaml", "--state-dir", folder + "/state"], command: [RealTools.covey, "upgrade"],
             name: "upgrade", logs: folder)
-        try #require(upgrade.tells("n1  serves, and has 300 s to prove itself"), "\(upgrade.events)")
+        try #require(upgrade.tells("n1  healthy; observing it as a canary for 300 s"), "\(upgrade.events)")
         try change("hello", to: "jello", inStoreAt: folder + "/n1/var/lib/covey/main/member/store")
         // Members do not start on such data, whatever their program.
-        #expect(upgrade.tells("n1 has the program it had before, but does not start on data that differs"), "\(upgrade.events)")
+        #expect(upgrade.tells("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
         // It has ended, and is only waited for.
         #expect(upgrade.end("0") == 1)
         #expect(upgrade.events.contains("the data of n1 hashes to "), "\(upgrade.events)")

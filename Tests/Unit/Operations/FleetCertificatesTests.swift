@@ -41,21 +41,21 @@ import Testing
     func `certificates renew by themselves, are seen on the wire, and expired ones are repaired`() throws {
         let fleet = try FleetTests.Fleet(
             "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n2, n1]}}}\n")
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
-        #expect(made.output.contains("n1  holds an issuing authority for peers"), "\(made.output)")
+        #expect(made.output.contains("n1  installed the intermediate peer CA"), "\(made.output)")
 
         try age(fleet, "n3", "server", days: 25)
         let aged = try serial(fleet, "n3", "server")
-        #expect(eventually { fleet.log("n3").contains("certificates renewed: serial") }, "\(fleet.log("n3"))")
+        #expect(eventually { fleet.log("n3").contains("certificates renewed: now serving serial") }, "\(fleet.log("n3"))")
         #expect(try serial(fleet, "n3", "server") != aged)
         let leaf = try Certificate.load("\(fleet.folder)/n3/etc/covey/main/tls/server.crt")
         #expect(leaf.count == 2 && leaf[0].issuer.contains("CN=main client CA of n2"), "\(leaf[0].issuer)")
         // The agent's own, too; it is this host's turn still.
         try ageIdentity(fleet, "n3", days: 300)
-        #expect(eventually { fleet.log("n3").contains("identity renewed: serial") }, "\(fleet.log("n3"))")
+        #expect(eventually { fleet.log("n3").contains("agent certificate renewed: now serving serial") }, "\(fleet.log("n3"))")
         let own = try Certificate.load("\(fleet.folder)/n3/etc/covey/agent/agent.crt")
         #expect(own.count == 2 && own[0].issuer.contains("main agent CA of n2"), "\(own[0].issuer)")
         let list = fleet.covey("certs", "ls").output
@@ -69,13 +69,13 @@ import Testing
         #expect(KeyFile.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
         try KeyFile.write(Array(fleet.inventory("").utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
-        #expect(taken.status == 0 && taken.output.contains("n2  holds no authority for clients any more"), "\(taken.output)")
+        #expect(taken.status == 0 && taken.output.contains("n2  removed the intermediate client CA"), "\(taken.output)")
         #expect(!KeyFile.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
         #expect(fleet.covey("certs", "repair").output.contains("Nothing to repair"))
         try ageIdentity(fleet, "n2", days: 300)
         #expect(eventually { fleet.log("n2").contains("run: covey certs renew n2") }, "\(fleet.log("n2"))")
         let renewed = fleet.covey("certs", "renew", "n2")
-        #expect(renewed.status == 0 && renewed.output.contains("n2  its agent has a new identity, serial"), "\(renewed.output)")
+        #expect(renewed.status == 0 && renewed.output.contains("n2  agent certificate renewed, now serving serial"), "\(renewed.output)")
         for host in ["n1", "n2", "n3"] {
             for name in ["server", "peer", "client"] { try age(fleet, host, name, days: 31) }
         }
@@ -121,7 +121,7 @@ import Testing
     @Test func `agents take operators from the authority itself only, and who ended is enrolled again`() async throws {
         let fleet = try FleetTests.Fleet()
         let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
-        try #require(fleet.covey("enroll", "n1", "--through", through).status == 0)
+        try #require(fleet.covey("enroll", "n1", "--remote-shell", through).status == 0)
         fleet.start("n1")
         let inventory = try InventoryFile.read(fleet.folder + "/cluster.yaml").inventory
         let holder = try agentAuthority(fleet, ofHolder: true)
@@ -143,7 +143,9 @@ import Testing
         }
         try await call("agent:n2")
         await #expect(throws: FleetFailure.self) { try await call("operator") }
-        do throws(FleetFailure) { try await call("operator") } catch { #expect(error.text.contains("so it is not an operator")) }
+        do throws(FleetFailure) { try await call("operator") } catch {
+            #expect(error.text.contains("is not an operator: its certificate was issued by an intermediate CA"))
+        }
 
         let mine = try Agents(inventory, StateFolder(fleet.folder + "/state", cluster: "main"))
         let host = inventory.hosts[0]
@@ -170,8 +172,8 @@ import Testing
         #expect(list.contains("operator  agent") && list.contains("operator  client"), "\(list)")
         let refused = fleet.covey("apply", "--accept-even")
         #expect(refused.status == 3, "\(refused.output)")
-        #expect(eventually { fleet.log("n1").contains("identity of the agent has expired; give it a new one: covey enroll n1") })
-        try #require(fleet.covey("enroll", "n1", "--through", through).status == 0)
+        #expect(eventually { fleet.log("n1").contains("agent certificate has expired; give it a new one: covey enroll n1") })
+        try #require(fleet.covey("enroll", "n1", "--remote-shell", through).status == 0)
         let good = fleet.covey("certs", "ls").output
         #expect(!good.contains("EXPIRED") && good.contains("with covey apply"), "\(good)")
     }

@@ -19,7 +19,7 @@ extension FleetTests {
         let version = version(program)
         let fleet = try Fleet(
             "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{program: \(program), engine: etcd} # ours until spring")
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         fleet.start("n2", crashAt: "change-engine/acted")
         let made = fleet.covey("apply")

@@ -24,7 +24,7 @@ extension FleetTests {
     @Test func `members are rolled into a signed program, and every host's audit log tells who did it`() throws {
         let fleet = try Fleet()
         let folder = fleet.folder
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)")
@@ -48,7 +48,7 @@ extension FleetTests {
         #expect(tool("artifact", "sign", program, "--key", folder + "/other.key").status == 0)
         #expect(tool("artifact", "verify", program, "--key", folder + "/release.pub").status == 1)
         let foreign = fleet.covey("apply")
-        #expect(foreign.status == 3 && foreign.output.contains("no trusted key made its signature (release)"), "\(foreign.output)")
+        #expect(foreign.status == 3 && foreign.output.contains("does not match any trusted key (release)"), "\(foreign.output)")
         #expect(tool("artifact", "sign", program, "--key", folder + "/release.key").status == 0)
         #expect(tool("artifact", "verify", program, "--key", folder + "/release.pub").status == 0)
         #expect(slot(fleet, "n1") == packaged, "nothing was changed")

@@ -62,7 +62,7 @@ import Testing
             agents[host] = UpProcess(
                 ["--root", "\(folder)/\(host)", "--supervisor", "processes"] + more, command: command, name: host, logs: folder
             )
-            #expect(agents[host]?.tells("\(host) listens on") == true)
+            #expect(agents[host]?.tells("\(host) listening on") == true)
         }
 
         func log(_ host: String) -> String { agents[host]?.events ?? "" }
@@ -181,7 +181,7 @@ import Testing
                 let line = covey("member", "ls").output.split(separator: "\n").first { $0.hasPrefix("\(target) ") }
                 #expect(line?.hasSuffix("leader") == true, "\(line ?? "")")
             }
-            #expect(covey("member", "move-leader", "--to", "n3").output.contains("leads already"))
+            #expect(covey("member", "move-leader", "--to", "n3").output.contains("is already the leader"))
             #expect(covey("member", "move-leader", "--to", "n4").status == 2, "no member")
         }
 
@@ -196,7 +196,7 @@ import Testing
         throws
     {
         let fleet = try Fleet(server: "{accessLog: writes}")
-        let enrolled = fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST")
+        let enrolled = fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST")
         try #require(enrolled.status == 0, "\(enrolled.output)")
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         #expect(fleet.covey("apply").status == 3, "an agent is missing")
@@ -245,7 +245,7 @@ import Testing
         try fleet.operatorExpires()
         let status = fleet.covey("status")
         #expect(status.status == 0 && status.output.contains("main  HEALTHY  voters 3"), "\(status.output)")
-        #expect(status.output.contains("made the operator's certificate for clients"), "\(status.output)")
+        #expect(status.output.contains("issued the operator's client certificate"), "\(status.output)")
         #expect(status.output.contains("n3 is not a member, but the inventory calls it a voter"), "\(status.output)")
         let onHost = Subprocess.run(RealTools.covey, ["status", "--detailed-exitcode", fleet.folder + "/n4/etc/covey/main/cluster.yaml"])
         #expect(onHost.status == 10 && onHost.output.contains("n4 is a member"), "\(onHost.output)")
@@ -258,7 +258,7 @@ import Testing
         let ended = fleet.covey("decommission", "--cluster", "--confirm", "main")
         #expect(ended.status == 0, "n3 is no member and is not asked: \(ended.output)")
         let refused = fleet.covey("kubeadm")
-        #expect(refused.status == 1 && refused.output.contains("does not answer"), "\(refused.output)")
+        #expect(refused.status == 1 && refused.output.contains("is unreachable"), "\(refused.output)")
         #expect(fleet.covey("kubeadm", "--skip-check").status == 0)
     }
 
@@ -275,7 +275,7 @@ import Testing
         // One of them lets clients in without TLS.
         let isOpen = which == "3.4"
         let fleet = try Fleet(isOpen ? "  tls: {clientCA: {mode: none}}\n" : "", server: "{engine: etcd, program: \(program)}")
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
         try #require(made.status == 0, "\(made.output)\n\(fleet.text("n1/var/lib/covey-agent/main/server.log").suffix(3000))")
@@ -312,7 +312,7 @@ import Testing
     /// The hosts keep the inventory with which an operation began, so beginning one with another file plants it there.
     @Test func `op resume runs no hook and no binary that only the hosts name`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         func use(_ settings: String) throws {
             try KeyFile.write(Array(fleet.inventory(settings).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         }
@@ -340,12 +340,12 @@ import Testing
         unlink(fleet.folder + "/ran")
         try use("")
         let refused = fleet.covey("op", "resume")
-        #expect(refused.status == 3 && refused.output.contains("does not name") && fleet.text("ran").isEmpty, "\(refused.output)")
+        #expect(refused.status == 3 && refused.output.contains("does not specify") && fleet.text("ran").isEmpty, "\(refused.output)")
     }
 
     @Test func `records that one host forges stop no other server and quarantine no other data`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         try #require(fleet.covey("apply").status == 0)
         // The spare forges, so that the three members keep running.
@@ -375,19 +375,19 @@ import Testing
         try forge(successor, operation: AgentPB.Operation(id: "apply-ffffff", kind: "apply", epoch: 7, state: "open"))
         expectUntouched(fleet.covey("op", "resume"), status: 2, "Only n4 has a record")
         expectUntouched(fleet.covey("op", "abort"), status: 2, "Only n4 has a record")
-        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "was given up")
+        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "was aborted")
 
         var smaller = live
         smaller.members.removeFirst()
         smaller.generation += 10
         try forge(smaller, operation: AgentPB.Operation(id: "apply-eeeeee", kind: "apply", epoch: 17, state: "open"))
-        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "omits members that serve (n1)")
+        expectUntouched(fleet.covey("op", "abort", "--confirm", "main"), status: 0, "omits healthy members (n1)")
         expectUntouched(fleet.covey("apply"), status: 3, "only one host has recorded its removal")
     }
 
     @Test func `a bootstrap over data nobody knows is refused, and one that was begun can be given up`() throws {
         let fleet = try Fleet()
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }
         let old = fleet.folder + "/n1/var/lib/covey/main/member"
         try KeyFile.makeFolder(old)
@@ -417,7 +417,7 @@ import Testing
         let plan = try #require(unconfirmed.output.firstMatch(of: #/--confirm-plan ([0-9a-f]{12})/#)?.output.1)
         let made = fleet.covey("apply", "--confirm-plan", String(plan))
         try #require(made.status == 0, "\(made.output)")
-        #expect(made.output.contains("was given up while it was away"), "\(made.output)")
+        #expect(made.output.contains("was discarded while this host was offline"), "\(made.output)")
         #expect(fleet.text("n1/var/lib/covey-agent/main/ledger.json") != token)
         #expect(fleet.token("n3") == fleet.token("n1") && fleet.token("n1") != nil)
         let ended = fleet.covey("decommission", "--cluster", "--confirm", "main")

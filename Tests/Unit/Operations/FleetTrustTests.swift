@@ -19,7 +19,7 @@ import Testing
     @Test func `a fresh checkout takes nothing over, a colleague is let in and out, and a removed host is refused`() throws {
         let fleet = try Fleet(Self.holders)
         let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
-        let enrolled = fleet.covey("enroll", "--through", through)
+        let enrolled = fleet.covey("enroll", "--remote-shell", through)
         try #require(enrolled.status == 0, "\(enrolled.output)")
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")
@@ -32,8 +32,8 @@ import Testing
         /// On a machine that has the inventory and nothing else.
         func colleague(_ words: String...) -> Subprocess { covey(on: "colleague", words) }
         let before = fleet.text("n1/etc/covey/agent/ca.crt")
-        let taken = colleague("enroll", "--through", through)
-        #expect(taken.status == 3 && taken.output.contains("this host belongs to"), "\(taken.output)")
+        let taken = colleague("enroll", "--remote-shell", through)
+        #expect(taken.status == 3 && taken.output.contains("this host is already enrolled with"), "\(taken.output)")
         #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !KeyFile.exists(fleet.folder + "/colleague/main/pki"))
         let refused = colleague("certs", "renew", "n1")
         #expect(refused.status != 0 && refused.output.contains("covey operator request"), "\(refused.output)")
@@ -54,9 +54,9 @@ import Testing
         // Half a copy of the folder: an enrolment makes what is missing, and what that certifies no member would take.
         let copied = Subprocess.run("/bin/sh", ["-c", "cd $0; cp -a state half; rm half/main/pki/peer-ca.*", fleet.folder])
         try #require(copied.status == 0)
-        #expect(covey(on: "half", ["enroll", "n4", "--through", through]).status == 0)
+        #expect(covey(on: "half", ["enroll", "n4", "--remote-shell", through]).status == 0)
         let foreign = covey(on: "half", ["certs", "renew", "n1"])
-        #expect(foreign.status == 3 && foreign.output.contains("do not trust the authority for peers"), "\(foreign.output)")
+        #expect(foreign.status == 3 && foreign.output.contains("do not trust the peer CA"), "\(foreign.output)")
 
         let granted = Subprocess.run(
             "/bin/sh",

@@ -178,12 +178,15 @@ private struct Corporation {
         let cases: [(String, () throws -> Void, String)] = [
             (
                 "for another host", { try put(.server) { $0.hosts = ["10.0.0.3"] } },
-                "server.crt lacks 10.0.0.2; have it made for 10.0.0.2, kv2"
+                "server.crt is not valid for 10.0.0.2; have it reissued for 10.0.0.2, kv2"
             ),
             ("for clients only", { try put(.server) { $0.usages = [.client] } }, "(serverAuth, clientAuth)"),
             ("ended", { try put(.server, days: -1) }, "has expired"),
             ("begins later", { try put(.server) { $0.notBefore += 7_200 } }, "is not valid yet"),
-            ("another key", { try KeyFile.write(try PrivateKey.generate().pem, to: path + ".key", mode: 0o600) }, "it has a different key"),
+            (
+                "another key", { try KeyFile.write(try PrivateKey.generate().pem, to: path + ".key", mode: 0o600) },
+                "does not match its private key"
+            ),
             (
                 "open to all",
                 {
@@ -191,14 +194,14 @@ private struct Corporation {
                 }, "chmod 600"
             ),
             ("no certificate", { try KeyFile.write([0x78], to: path + ".crt", mode: 0o644) }, "server.crt holds no certificate"),
-            ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode leaves: somebody else puts it there"),
+            ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode leaves, so you must provide this file"),
             (
                 "of strangers",
                 {
                     try put(.server)
                     let other = try Corporation(now: time.now).authority
                     try KeyFile.write(other.certificate.pem, to: folder + "/client-ca.crt", mode: 0o644)
-                }, "by an authority of "
+                }, "by a CA in "
             ),
         ]
         for (name, spoil, said) in cases {
@@ -207,7 +210,7 @@ private struct Corporation {
             let text = refusal { try load(.server) }
             #expect(text.contains(said) && text.contains(folder), "\(name): \(text)")
             #expect(keeper.cluster("main").certificates.renewalOrder() == nil, "\(name): half of it is not taken, either")
-            #expect(keeper.cluster("main").certificates.news()?.text.contains("were not accepted") == true, "\(name)")
+            #expect(keeper.cluster("main").certificates.news()?.text.contains("were rejected") == true, "\(name)")
             #expect(try keeper.observe("main").renewal.hasPrefix("failed: "), "\(name)")
             #expect(refusal { try certify(9) }.contains(said), "\(name): nor by an operator")
             _ = try? keeper.release(
@@ -233,7 +236,7 @@ private struct Corporation {
         #expect(refusal { try authorities.issue("server", inventory.hosts[0], csr.pem) }.contains("has mode leaves"))
         #expect(refusal { try authorities.issueAuthority(.client, inventory.hosts[0], csr.pem) }.contains("has mode leaves"))
         try corp.put(.client, inventory.hosts[0], inventory, in: local, days: -1)
-        #expect(refusal { try FleetAuthorities.making(state, inventory) }.contains("have another made for the operator"))
+        #expect(refusal { try FleetAuthorities.making(state, inventory) }.contains("obtain a new operator certificate"))
         var ours = LocalCertificates(state, inventory, now: time.now)
         #expect(throws: PKIError.self) { try ours.ensure() }
     }
@@ -263,7 +266,7 @@ private struct Corporation {
         }
         try corp.put(.client, inventory.hosts[0], inventory, in: pki)
         for host in inventory.voters.dropLast() { for kind in LeafKind.allCases { try put(kind, host) } }
-        try #require(fleet.covey("enroll", "--through", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
+        try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let missing = fleet.covey("apply")
         #expect(missing.status == 4 && missing.output.contains("n3\(pki)/client-ca.crt"), "\(missing.output)")
@@ -275,12 +278,12 @@ private struct Corporation {
 
         let before = try Certificate.load("\(fleet.folder)/n2/etc/covey/main/tls/peer.crt")[0].serial
         for kind in [LeafKind.peer, .server] { try put(kind, inventory.voters[1]) }
-        #expect(eventually { fleet.log("n2").contains("certificates renewed: serial") }, "\(fleet.log("n2"))")
+        #expect(eventually { fleet.log("n2").contains("certificates renewed: now serving serial") }, "\(fleet.log("n2"))")
         #expect(try Certificate.load("\(fleet.folder)/n2/etc/covey/main/tls/peer.crt")[0].serial != before)
         let verified = fleet.covey("certs", "verify")
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
         let list = fleet.covey("certs", "ls").output
-        #expect(list.contains("by others, in \(pki)") && list.contains("Corp CA"), "\(list)")
+        #expect(list.contains("external, in \(pki)") && list.contains("Corp CA"), "\(list)")
         #expect(fleet.covey("status").status == 0)
         let kubernetes = fleet.covey("kubeadm", "--output-dir", fleet.folder + "/k8s")
         #expect(kubernetes.status != 0 && kubernetes.output.contains("mode leaves"), "\(kubernetes.output)")

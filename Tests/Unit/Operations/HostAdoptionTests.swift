@@ -63,12 +63,13 @@ import Testing
         #expect(seen.differences.filter { $0.kind == .file && !$0.what.contains("client") } == [])
         // Its data belongs to the user its unit names, and not to the one our server runs as.
         keeper.serverOwner = (4711, 4711)
-        #expect(try keeper.observe("main").differences.filter { $0.what.contains("does not belong to the server") } == [])
+        #expect(try keeper.observe("main").differences.filter { $0.what.contains("is not owned by the server's user") } == [])
     }
 
     @Test func `while it runs, another inventory does not make it ours`() throws {
         let refusal = try #require(throws: GRPCStatus.self) { try render(Self.walked) }
-        #expect(refusal.message.contains("runs as etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
+        #expect(
+            refusal.message.contains("runs under the unit etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
         #expect(units.name("main") == "etcd.service" && !KeyFile.exists(configuration))
     }
 

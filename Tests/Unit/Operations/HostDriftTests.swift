@@ -90,7 +90,7 @@ import Testing
         #expect(
             try files().map(\.what) == [
                 "/etc/covey/main/server.yaml is missing",
-                "/etc/systemd/system/covey-server@main.service replaces the package's unit",
+                "/etc/systemd/system/covey-server@main.service overrides the packaged unit",
             ])
         backend.reloads = 0
         try render()
@@ -131,7 +131,7 @@ import Testing
         #expect(try read(configuration) == written)
     }
 
-    @Test(.enabled(if: geteuid() == 0)) func `what the server may not read or write any more is found and given back`() throws {
+    @Test(.enabled(if: geteuid() == 0)) func `what the server cannot read or write any more is found and given back`() throws {
         let data = folder + "/var/lib/covey/main/member"
         keeper.serverOwner = (4711, 4711)
         try render()
@@ -142,8 +142,8 @@ import Testing
         let found = try files().map(\.what)
         #expect(
             found == [
-                "the server may not read /etc/covey/main",
-                "/var/lib/covey/main/member/wal/0.wal does not belong to the server, which cannot work on it",
+                "the server cannot read /etc/covey/main",
+                "/var/lib/covey/main/member/wal/0.wal is not owned by the server's user",
             ], "\(found)")
         #expect(try render().isChanged)
         #expect(try files() == [])
@@ -171,10 +171,10 @@ import Testing
     @Test func `what happens to a unit and to its certificates is found as well`() throws {
         let seen = try keeper.observe("main")
         let what = Set(seen.differences.map(\.what))
-        #expect(what.contains("its server is not enabled: it does not start with the host"))
-        #expect(what.contains("certificate server: there is none"), "\(what)")
+        #expect(what.contains("the server unit is not enabled, so it will not start at boot"))
+        #expect(what.contains("certificate server: is missing"), "\(what)")
         backend.process = 0
-        #expect(try keeper.observe("main").differences.map(\.what).contains("its server is stopped"))
+        #expect(try keeper.observe("main").differences.map(\.what).contains("the server is stopped"))
     }
 
     @Test func `data that is gone below a server that runs is a trouble, told once and when it is over`() throws {
@@ -182,7 +182,7 @@ import Testing
         #expect(try keeper.observe("main").troubles == [])
         rename(data, data + ".away")
         let seen = try keeper.observe("main")
-        #expect(seen.troubles.map(\.name) == ["data.gone"] && seen.troubles[0].evidence.contains("its server still runs"))
+        #expect(seen.troubles.map(\.name) == ["data.gone"] && seen.troubles[0].evidence.contains("the server is still running"))
         keeper.cluster("main").health.tell(seen)
         #expect(keeper.cluster("main").told.contains("data.gone") == true)
         rename(data + ".away", data)
@@ -222,7 +222,7 @@ import Testing
         #expect(text.contains("  ~ kv1, kv3  /etc/x\n      - a: 1\n      + a: 2\n"), "\(text)")
         let masked = try plan { seen in
             seen["kv2"]?.differences = [
-                .init(kind: .unit, what: "its server is masked"), .init(kind: .certificate, what: "certificate peer: there is none"),
+                .init(kind: .unit, what: "the server unit is masked"), .init(kind: .certificate, what: "certificate peer: is missing"),
             ]
             seen["kv3"]?.needsRestart = true
         }

@@ -217,7 +217,7 @@ final class RememberingBackend: ServiceBackend {
         }
         #expect(try advice().contains("mv "))
         backend.process = 4711
-        #expect(try advice().contains("leave the data alone"))
+        #expect(try advice().contains("do not touch the data"))
     }
 
     @Test func `data is set aside when the server is down, and not deleted`() throws {

@@ -186,7 +186,7 @@ import Testing
         let again = HostKeeper(kv2.folders, kv2.host, Idle(), time: { [time] in time.now })
         let proof = try #require(again.cluster("main").certificates.openProof(), "it is on disk")
         let failure = refusal { try again.cluster("main").certificates.endRenewal(proof, "", failure: "port 2379 shows another") }
-        #expect(failure?.message.contains("the old certificates are back") == true)
+        #expect(failure?.message.contains("the previous certificates were restored") == true)
         again.cluster("main").certificates.renewalFailed(failure?.message ?? "", retrySeconds: 300, isWaiting: false)
         #expect(try server().serial == before && again.cluster("main").certificates.openProof() == nil)
         #expect(again.cluster("main").certificates.renewalOrder() == nil, "not at once again")
@@ -219,7 +219,8 @@ import Testing
         let chain = try Certificate.chain(pem: try issue([good])[0].pem)
         #expect(chain.count == 2 && chain[0].commonName == "kv2" && !chain[0].isAuthority)
         let waiting = refusal { try issue([try request("peer", commonName: "kv3")], for: "kv3", by: "agent:kv3") }
-        #expect(waiting?.code == AgentCode.othersTurn && waiting?.message == "one host at a time, and it is the turn of kv2")
+        #expect(
+            waiting?.code == AgentCode.othersTurn && waiting?.message == "hosts renew certificates one at a time, and kv2 is renewing now")
         #expect(
             refusal {
                 try kv2.cluster("main").holder.issueCertificates(.init(cluster: "main", host: "kv2", requests: [good]), caller: "agent:kv2")
@@ -300,7 +301,7 @@ import Testing
             _ = try kv2.render(AgentPB.RenderRequest(header: header, inventory: more, host: "kv2"))
         }
         #expect(kv2.cluster("main").certificates.renewalOrder()?.kinds == [.server, .peer, .client])
-        #expect(try kv2.observe("main").certificates.first?.problem == "lacks kv.test")
+        #expect(try kv2.observe("main").certificates.first?.problem == "is not valid for kv.test")
     }
 
     // MARK: The agent's own
@@ -356,7 +357,7 @@ import Testing
         time.now = start + Self.year * 7 / 10
         kv2.identityProof = { _, _, _ in "port 2378 shows another" }
         let failure = refusal { try renewIdentity() }
-        #expect(failure?.message.hasSuffix("the old identity is back") == true)
+        #expect(failure?.message.hasSuffix("the previous agent certificate was restored") == true)
         let identity = kv2.identity.state()
         #expect(identity.problem == nil && identity.certificate?.serial == before, "certificate and key")
         kv2.identity.failed("main", failure?.message ?? "", retrySeconds: 300, isWaiting: false)

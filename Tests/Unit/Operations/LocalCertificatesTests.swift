@@ -53,7 +53,7 @@ import Testing
             _ = try made(folder)
             #expect(try made(folder, after: 19) == [])
             let renewed = try made(folder, after: 20)
-            #expect(renewed.count == 7 && renewed.allSatisfy { $0.contains("(the old one is due)") }, "\(renewed)")
+            #expect(renewed.count == 7 && renewed.allSatisfy { $0.contains("(the old one is due for renewal)") }, "\(renewed)")
             #expect(try made(folder, after: 21) == [])
             #expect(try made(folder, after: 60).allSatisfy { $0.contains("(the old one has expired)") })
         }
@@ -63,7 +63,7 @@ import Testing
         try withFolder { folder in
             _ = try made(folder)
             let more = threeMembers + "  tls: {leaf: {extraSANs: {m2: [kv.test]}}}\n"
-            #expect(try made(folder, more) == ["made the certificate of m2 for clients (the old one lacks kv.test), valid 30d"])
+            #expect(try made(folder, more) == ["issued the server certificate of m2 (the old one is not valid for kv.test), valid 30d"])
         }
     }
 
@@ -71,7 +71,7 @@ import Testing
         try withFolder { folder in
             _ = try made(folder)
             try KeyFile.write(try PrivateKey.generate().pem, to: folder.tls("m3") + "/peer.key", mode: 0o600)
-            #expect(try made(folder) == ["made the certificate of m3 for members (the old one cannot be read), valid 30d"])
+            #expect(try made(folder) == ["issued the peer certificate of m3 (the old one cannot be read), valid 30d"])
         }
     }
 
@@ -81,7 +81,7 @@ import Testing
             _ = Subprocess.run("/bin/rm", [folder.pki + "/peer-ca.crt", folder.pki + "/peer-ca.key"])
             let again = try made(folder)
             #expect(
-                again.count == 1 + 3 && again.dropFirst().allSatisfy { $0.contains("(another authority issued the old one)") }, "\(again)")
+                again.count == 1 + 3 && again.dropFirst().allSatisfy { $0.contains("(the old one was issued by another CA)") }, "\(again)")
         }
     }
 

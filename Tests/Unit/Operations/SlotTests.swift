@@ -122,7 +122,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         _ = try store.begin(manifest, [])
         _ = try store.append(manifest.sha256, at: 0, try KeyFile.read(path).bytes)
         let failure = #expect(throws: SlotFailure.self) { try store.install(manifest.sha256, signer: "", now: 5) { _ in } }
-        #expect(failure?.description.contains("it says covey 1.2.3") == true)
+        #expect(failure?.description.contains("it reports covey 1.2.3") == true)
     }
 
     @Test(arguments: [false, true])
@@ -162,9 +162,9 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         bytes[bytes.count - 2] ^= 1
         try KeyFile.write(bytes, to: store.path(slot), mode: 0o755)
         let failure = #expect(throws: SlotFailure.self) { try store.check(slot) }
-        #expect(failure?.description.contains("was changed") == true)
+        #expect(failure?.description.contains("was modified") == true)
         unlink(store.path(slot))
-        #expect(store.all().first?.problem == "its program is gone")
+        #expect(store.all().first?.problem == "its binary is missing")
     }
 
     @Test func `old slots go, the newest three and those in use stay`() throws {
@@ -231,8 +231,8 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let cases: [(String, String, [UInt8], String)] = [
             ("nobody signed", "keys: {me: \"\(mine)\"}", [], "is not signed"),
             ("no key is trusted", "sha256: \(manifest.sha256)", try sign(manifest), "there are none"),
-            ("another key", "keys: {you: \"\(other)\"}", try sign(manifest), "no trusted key made its signature (you)"),
-            ("unsigned is allowed, a wrong signature is not", "allowUnsigned: true", try sign(manifest), "no trusted key made its"),
+            ("another key", "keys: {you: \"\(other)\"}", try sign(manifest), "does not match any trusted key (you)"),
+            ("unsigned is allowed, a wrong signature is not", "allowUnsigned: true", try sign(manifest), "does not match any trusted key"),
             ("another signer", "signer: you, keys: {me: \"\(mine)\", you: \"\(other)\"}", try sign(manifest), "wants you"),
             ("another program", "sha256: \(String(repeating: "0", count: 64)), allowUnsigned: true", [], "artifact.sha256 is 000000000000"),
         ]
@@ -293,7 +293,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
         let slot = try #require(keeper.slots.slot(a))
         try KeyFile.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
-        #expect(refusal { try activate(1, a) }.contains("was changed"))
+        #expect(refusal { try activate(1, a) }.contains("was modified"))
         #expect(keeper.cluster("main").program.activeSlot() == b)
         #expect(try activate(1, "").isChanged)
         #expect(keeper.cluster("main").program.activeSlot() == nil)
@@ -327,9 +327,9 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         try keeper.cluster("main").program.guardProgram()
         let slot = try #require(keeper.slots.slot(name))
         try KeyFile.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
-        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("was changed"))
+        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("was modified"))
         try keeper.pointLink(keeper.folders.program("main"), to: "/bin/true")
-        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("not a version slot"))
+        #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("not an installed release"))
         let start = AgentPB.ControlRequest(header: header(1), verbs: [.start])
         #expect(throws: GRPCStatus.self) { try keeper.control(start) }
         #expect(backend.told.isEmpty)

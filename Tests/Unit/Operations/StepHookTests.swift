@@ -51,9 +51,9 @@ import Testing
     /// Nobody would wait for an hour: that each of these ends at all is what is tested.
     @Test(
         arguments: [
-            ("exit 3", "it ended with exit code 3"), ("kill -9 $$", "it was ended by signal 9"),
-            ("sleep 3600 & sleep 3600", "it took longer than 1 s (spec.hooks.timeout), and was ended"),
-            ("trap '' TERM; while :; do sleep 1; done", "it took longer than 1 s (spec.hooks.timeout), and was ended"),
+            ("exit 3", "exited with code 3"), ("kill -9 $$", "killed by signal 9"),
+            ("sleep 3600 & sleep 3600", "killed after exceeding 1 s (spec.hooks.timeout)"),
+            ("trap '' TERM; while :; do sleep 1; done", "killed after exceeding 1 s (spec.hooks.timeout)"),
         ])
     func `one that fails before a step keeps it from beginning, and one that hangs is ended`(text: String, reason: String) async throws {
         let hook = try script(text)

@@ -113,7 +113,7 @@ import Testing
         try KeyFile.makeFolder(places.foundedMember)
         try makeLog(places.foundedLog ?? places.foundedMember + "/wal", 7)
         try KeyFile.makeFolder(places.member)
-        #expect(throws: GRPCStatus(.failedPrecondition, "the old data is still in its place on kv1")) { try put(keeper) }
+        #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
         try keeper.move(places.member, to: places.data + "/aside")
         #expect(try put(keeper).isChanged)
         #expect(places.isInPlace(Self.order) && !places.isMade(Self.order))
@@ -138,6 +138,6 @@ import Testing
         try makeLog(places.foundedMember + "/wal", 8)
         #expect(!places.isMade(Self.order))
         let left = try keeper.carryOut(LeaveDataStep.self, Ordered(LeaveData(Self.order), header: header), by: "operator")
-        #expect(left.evidence == "what was made is left aside" && !KeyFile.exists(places.founded))
+        #expect(left.evidence == "the staged data was moved aside" && !KeyFile.exists(places.founded))
     }
 }

@@ -58,7 +58,7 @@ import Testing
         #expect(healthy.status == 0 && healthy.output.hasPrefix("t  HEALTHY  voters 3 quorum 2 can lose 1"), "\(healthy.output)")
 
         // The page says what the command says.
-        let page = try #require(first.instructions.split(separator: "\n").first { $0.contains("look at it") }?.split(separator: " ").last)
+        let page = try #require(first.instructions.split(separator: "\n").first { $0.contains("dashboard") }?.split(separator: " ").last)
         func shown() -> JSONValue? {
             let told = Subprocess.run("/usr/bin/curl", ["-s", "--max-time", "5", "\(page)status.json"]).output
             return (try? JSONValue(parsing: told))?["clusters"]?.array?.first?["status"]
@@ -92,11 +92,13 @@ import Testing
         let lines = first.events.split(separator: "\n")
         #expect(lines.filter { $0.hasSuffix("  stopped") }.count == 3, "\(first.events)")
         let down = place.status()
-        #expect(down.status == 13 && down.output.contains("no `covey up` runs it"), "\(down.output)")
+        #expect(down.status == 13 && down.output.contains("`covey up` is not running"), "\(down.output)")
 
         let again = place.up()
         try #require(again.tells("ready after"), "\(again.events)")
-        #expect(again.events.contains("starting m1, m2, m3 with their data") && !again.events.contains("made the"), "\(again.events)")
+        #expect(
+            again.events.contains("starting m1, m2, m3 with their data")
+                && !["issued the", "created the"].contains(where: again.events.contains), "\(again.events)")
         #expect(try place.etcdctl("get", "greeting").output == "greeting\nhello\n")
         #expect(again.end("TERM") == 0)
     }
@@ -115,7 +117,7 @@ import Testing
     }
 
     @Test func `a bootstrap that is killed anywhere is finished by the next one`() throws {
-        for moment in ["creating it with", "made the authority for peers", "m1  started", "m3  started", "m2  healthy"] {
+        for moment in ["creating it with", "created the peer CA", "m1  started", "m3  started", "m2  healthy"] {
             let place = try Workplace()
             let first = place.up()
             #expect(first.tells(moment), "\(first.events)")
@@ -149,7 +151,7 @@ import Testing
         _ = Subprocess.run("/bin/rm", ["-rf", place.state + "/t/members/m2/data"])
         let second = place.up()
         try #require(second.tells("ready after"), "\(second.events)")
-        #expect(second.events.contains("m2  is left out: its data is gone"))
+        #expect(second.events.contains("m2  skipped: its data is gone"))
         #expect(place.status().status == 12)
         #expect(second.end("INT") == 0)
         _ = Subprocess.run("/bin/rm", ["-rf", place.state + "/t/members/m3/data"])

@@ -86,7 +86,7 @@ struct AuditLog {
         guard descriptor >= 0 else { throw SystemError("open", path) }
         defer { close(descriptor) }
         guard ftruncate(descriptor, length) == 0, fsync(descriptor) == 0 else { throw SystemError("truncate", path) }
-        try append(remark("\(chain.torn) bytes of a record that was being written when the agent ended were cut off"), at: now)
+        try append(remark("truncated \(chain.torn) bytes of a partial record left by an agent crash"), at: now)
     }
 
     private func path(_ segment: UInt64) -> String { "\(folder)/\(AuditChain.name(segment))" }
@@ -161,7 +161,7 @@ struct AuditLog {
             switch value {
             case .string(let text):
                 if text.contains("PRIVATE KEY-----") || text.uppercased().contains("AGE-SECRET-KEY-") {
-                    return .string("(left out: it looks like a secret)")
+                    return .string("(redacted: may contain a secret)")
                 }
                 if text.utf8.count <= textBytesMax { return value }
                 return .string(String(decoding: text.utf8.prefix(textBytesMax), as: UTF8.self) + "...")

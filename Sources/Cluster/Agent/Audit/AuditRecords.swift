@@ -40,7 +40,7 @@ struct AuditRecords: ClusterPart {
 
     private func append(_ members: [JSONValue.Member], journal: Int64? = nil) throws(GRPCStatus) {
         do throws(SystemError) { try hosted.auditLog?.append(members, at: now, journal: journal) } catch {
-            throw GRPCStatus(.unavailable, "the audit log on \(host.name) cannot be written, so nothing is done: \(error)")
+            throw GRPCStatus(.unavailable, "request refused: cannot write the audit log on \(host.name): \(error)")
         }
     }
 

@@ -25,7 +25,7 @@ struct BackupWorker: Sendable {
     /// `parent`: 0 when systemd ends this process.
     func run(parent: Int32) -> Int32 {
         guard isPlainName(cluster) else {
-            Output.error("covey \(Self.word): say for which cluster\n")
+            Output.error("covey \(Self.word): missing cluster name\n")
             return 2
         }
         if parent > 0 && !SupervisedProcess.endWithParent(parent, SIGTERM) { return 1 }
@@ -96,7 +96,7 @@ struct BackupWorker: Sendable {
             host = member
         }
         guard !host.isEmpty, let program = MemberProcess.installedProgram() else {
-            throw Unnamed(description: "\(folders.ownName(cluster)) does not name this host; restart its agent")
+            throw Unnamed(description: "\(folders.ownName(cluster)) does not contain this host's name; restart the agent")
         }
         var settings = BackupWork.Settings(
             cluster: cluster, order: order, host: host, endpoints: inventory.voters.map(\.clientURL),
@@ -124,9 +124,9 @@ struct BackupWorker: Sendable {
         let path = "\(folders.configurations)/backup/\(cluster).login"
         guard KeyFile.exists(path) else { return nil }
         let file = try KeyFile.read(path)
-        guard file.mode & 0o077 == 0 else { throw Unnamed(description: "\(path) can be read by others; run: chmod 600 \(path)") }
+        guard file.mode & 0o077 == 0 else { throw Unnamed(description: "\(path) is readable by other users; run: chmod 600 \(path)") }
         let line = String(decoding: file.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
-        guard let colon = line.firstIndex(of: ":") else { throw Unnamed(description: "\(path): want USER:PASSWORD") }
+        guard let colon = line.firstIndex(of: ":") else { throw Unnamed(description: "\(path): expected USER:PASSWORD") }
         return .init(user: String(line[..<colon]), password: String(line[line.index(after: colon)...]))
     }
 }

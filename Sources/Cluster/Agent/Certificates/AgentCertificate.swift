@@ -137,10 +137,10 @@ struct AgentCertificate: HostPart {
     /// port shows it. Otherwise the old one is restored. Returns the serial number.
     func take(_ pem: [UInt8]) throws(GRPCStatus) -> String {
         let chain = try perform { () throws(PKIError) in
-            let chain = try Certificate.chain(pem: pem, source: "the new identity")
+            let chain = try Certificate.chain(pem: pem, source: "the new agent certificate")
             let problem = AgentIdentity.problem(
                 chain, try PrivateKey.load(folders.nextKey), trusted: try Certificate.load(folders.authority), host, now: now)
-            if let problem { throw PKIError.library(what: "the new identity", reason: problem) }
+            if let problem { throw PKIError.library(what: "the new agent certificate", reason: problem) }
             try KeyFile.write(pem, to: folders.nextCertificate, mode: 0o644)
             try KeyFile.write(try KeyFile.read(folders.key).bytes, to: folders.previousKey, mode: 0o600)
             try KeyFile.write(try KeyFile.read(folders.certificate).bytes, to: folders.previousCertificate, mode: 0o644)
@@ -156,7 +156,7 @@ struct AgentCertificate: HostPart {
                 try KeyFile.write(try KeyFile.read(folders.previousKey).bytes, to: folders.key, mode: 0o600)
                 try KeyFile.write(try KeyFile.read(folders.previousCertificate).bytes, to: folders.certificate, mode: 0o644)
             }
-            throw GRPCStatus(.failedPrecondition, failure + "; the old identity is back")
+            throw GRPCStatus(.failedPrecondition, failure + "; the previous agent certificate was restored")
         }
         keeper.identityRenewal.failure = nil
         HostEvent.identityRenewed(serial: serial).tell(on: host.name, of: "")
@@ -169,7 +169,7 @@ struct AgentCertificate: HostPart {
             trustedCA: folders.authority, certificate: folders.certificate, key: folders.key, speaksHTTP2: true)
         do throws(HandshakeProbe.Failure) {
             let shown = Hexadecimal.encode(try probe.shakePatiently(host.address, host.port, name: host.address).serial)
-            return shown == serial ? nil : "port \(host.port) shows serial \(shown), not \(serial)"
+            return shown == serial ? nil : "port \(host.port) presents serial \(shown), expected \(serial)"
         } catch { return "port \(host.port): \(error)" }
     }
 
@@ -215,7 +215,7 @@ extension CertificateNews {
     init(identity own: IdentityState, failure: String?, _ host: String) {
         self.init()
         if let problem = own.problem {
-            (level, text) = (.fail, "identity of the agent \(problem); \(AgentIdentity.wayBack(host))")
+            (level, text) = (.fail, "agent certificate \(problem); \(AgentIdentity.wayBack(host))")
             return
         }
         switch own.age {
@@ -227,7 +227,7 @@ extension CertificateNews {
         case .ending, .expired: level = .fail
         }
         text =
-            "identity of the agent valid for \(Self.span(own.left)) more" + (failure.map { ", renewal failed (\($0))" } ?? "")
+            "agent certificate expires in \(Self.span(own.left))" + (failure.map { ", renewal failed (\($0))" } ?? "")
             + ", run: covey certs renew \(host)"
     }
 }

@@ -38,12 +38,12 @@ struct Holder: ClusterPart {
         _ request: AgentPB.IssueCertificatesRequest, caller: String
     ) throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
         guard caller == "agent:\(request.host)" else {
-            throw GRPCStatus(.permissionDenied, "\"\(caller)\" may not ask for certificates of \(request.host)")
+            throw GRPCStatus(.permissionDenied, "\"\(caller)\" is not authorized to request certificates for \(request.host)")
         }
         if request.requests.contains(where: { $0.name == AgentIdentity.name }) { return try issueIdentity(request) }
         let coming = try inventoryOfComing(request.host)
         guard let inventory = coming ?? hosted.inventory else {
-            throw GRPCStatus(.failedPrecondition, "\(host.name) has no inventory of \(request.cluster)")
+            throw GRPCStatus(.failedPrecondition, "\(host.name) has no inventory for cluster \(request.cluster)")
         }
         let members = try hosted.records.ledger()?.members ?? []
         guard let asking = inventory.hosts.first(where: { $0.name == request.host }),
@@ -53,17 +53,17 @@ struct Holder: ClusterPart {
         }
         let kinds = try request.requests.map { file throws(GRPCStatus) in
             guard let kind = LeafKind(rawValue: file.name) else {
-                throw GRPCStatus(.invalidArgument, "there are no certificates of kind \"\(file.name)\"")
+                throw GRPCStatus(.invalidArgument, "unknown certificate kind \"\(file.name)\"")
             }
             return kind
         }
         for kind in kinds where !kind.authority.settings(inventory).holders.contains(host.name) {
             throw GRPCStatus(
-                .failedPrecondition, "\(host.name) does not hold the authority for \(kind.authority.rawValue)s")
+                .failedPrecondition, "\(host.name) is not configured to hold an intermediate \(kind.authority.rawValue) CA")
         }
         // First certificates disturb nobody; only renewals take turns.
         if coming == nil, let other = hosted.turns.begin(request.host, now: now) {
-            throw GRPCStatus(AgentCode.othersTurn, "one host at a time, and it is the turn of \(other)")
+            throw GRPCStatus(AgentCode.othersTurn, "hosts renew certificates one at a time, and \(other) is renewing now")
         }
         var answer = AgentPB.IssueCertificatesResponse()
         for (kind, file) in zip(kinds, request.requests) {
@@ -112,10 +112,10 @@ struct Holder: ClusterPart {
             let authority = try authority(role)
             let request = try SigningRequest(pem: pem)
             guard request.commonName == name else {
-                throw .malformedRequest(reason: "it is for \"\(request.commonName)\", not for \(name)")
+                throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(name)")
             }
             guard authority.certificate.notAfter > now else {
-                throw .library(what: "the issuing authority of \(host.name)", reason: "has expired; run: covey ca distribute")
+                throw .library(what: "the intermediate CA on \(host.name)", reason: "has expired; run: covey ca distribute")
             }
             var profile = profile
             profile.notAfter = min(profile.notAfter, authority.certificate.notAfter)
@@ -128,7 +128,7 @@ struct Holder: ClusterPart {
             if case .file = error {
                 throw GRPCStatus(
                     .failedPrecondition,
-                    "\(host.name) should hold the authority for \(role.rawValue)s and does not; run: covey ca distribute"
+                    "the intermediate \(role.rawValue) CA is missing on \(host.name); run: covey ca distribute"
                 )
             }
             throw GRPCStatus(.failedPrecondition, "\(host.name): \(error)")
@@ -138,21 +138,21 @@ struct Holder: ClusterPart {
     /// For a host in the inventory, member or spare, whose agent asks with its present identity.
     func issueIdentity(_ request: AgentPB.IssueCertificatesRequest) throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
         guard request.requests.count == 1, let inventory = hosted.inventory else {
-            throw GRPCStatus(.failedPrecondition, "\(host.name) has no inventory of \(request.cluster)")
+            throw GRPCStatus(.failedPrecondition, "\(host.name) has no inventory for cluster \(request.cluster)")
         }
         guard let asking = inventory.hosts.first(where: { $0.name == request.host }) else {
             throw GRPCStatus(.permissionDenied, "\(request.host) is not a host of \(request.cluster)")
         }
         guard HeldAuthority.agent.holders(inventory).contains(host.name) else {
-            throw GRPCStatus(.failedPrecondition, "\(host.name) does not hold the authority for agents")
+            throw GRPCStatus(.failedPrecondition, "\(host.name) is not configured to hold an intermediate agent CA")
         }
         if let other = hosted.turns.begin(request.host, now: now) {
-            throw GRPCStatus(AgentCode.othersTurn, "one host at a time, and it is the turn of \(other)")
+            throw GRPCStatus(AgentCode.othersTurn, "hosts renew certificates one at a time, and \(other) is renewing now")
         }
         let profile = AgentIdentity.profile(asking, request.cluster, now: now)
         let pem = try issue(
             .agent, request.requests[0].pem, of: AgentIdentity.commonName(asking.name), profile, owner: asking.name)
-        try noteIssued("identity of the agent", to: request)
+        try noteIssued("agent certificate", to: request)
         return AgentPB.IssueCertificatesResponse(certificates: [.init(name: AgentIdentity.name, pem: pem)])
     }
 

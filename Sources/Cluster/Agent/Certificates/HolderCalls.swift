@@ -49,7 +49,7 @@ struct HolderCalls: Sendable {
                 failures.append("\(holder.name): \(error.message)")
             }
         }
-        throw .failed(failures.isEmpty ? "the inventory names no holder" : failures.joined(separator: "; "))
+        throw .failed(failures.isEmpty ? "the inventory names no host with an intermediate CA" : failures.joined(separator: "; "))
     }
 
     private func ask(_ holder: Inventory.Host, _ cluster: String, _ requests: [AgentPB.SigningRequestFile])

@@ -18,7 +18,7 @@ struct IdentityRenewal: RegularWork {
             let answer = try await leaves.holders.ask(order.holders, order.cluster, [request])
             try await leaves.onHost { keeper throws(GRPCStatus) in
                 let serial = try keeper.identity.take(answer.certificates.first?.pem ?? [])
-                try keeper.identity.note(order.cluster, .done, "serial \(serial) on the wire")
+                try keeper.identity.note(order.cluster, .done, "now serving serial \(serial)")
             }
         } catch {
             let failure = error

@@ -91,7 +91,7 @@ struct LeafRenewal: RegularWork {
             try keeper.perform { () throws(BackendError) in try keeper.backend.state(proof.cluster).active }
         }
         guard active == "active" || active == "activating" || active == "reloading" else {
-            let evidence = "serial \(proof.serials["server"] ?? "kept"); the member is \(active), its ports show nothing"
+            let evidence = "serial \(proof.serials["server"] ?? "kept"); not verified on the ports because the member is \(active)"
             return try await onHost { keeper throws(GRPCStatus) in
                 try keeper.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: nil)
             }
@@ -104,7 +104,7 @@ struct LeafRenewal: RegularWork {
             problem = await onOwnThread { [self] in unproven(proof, inventory) }
         }
         let failure = problem
-        let evidence = "serial \(proof.serials["server"] ?? proof.serials["peer"] ?? "") on the wire"
+        let evidence = "now serving serial \(proof.serials["server"] ?? proof.serials["peer"] ?? "")"
         try await onHost { keeper throws(GRPCStatus) in
             try keeper.cluster(proof.cluster).certificates.endRenewal(proof, evidence, failure: failure)
         }
@@ -119,7 +119,7 @@ struct LeafRenewal: RegularWork {
             do throws(HandshakeProbe.Failure) {
                 let probe = HandshakeProbe.of(kind.authority, folders.tls(proof.cluster))
                 let shown = Hexadecimal.encode(try probe.shake(dialled, port, name: me.address, confirmed: true).serial)
-                if shown != wanted { return "port \(port) shows serial \(shown), not \(wanted)" }
+                if shown != wanted { return "port \(port) presents serial \(shown), expected \(wanted)" }
             } catch { return "port \(port): \(error)" }
         }
         return nil

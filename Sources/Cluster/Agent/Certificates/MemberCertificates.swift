@@ -88,7 +88,7 @@ struct MemberCertificates: ClusterPart {
             let trusted = (try? Certificate.load("\(folder)/\(kind.authority.bundle)")) ?? []
             let key = try? PrivateKey.load("\(folder)/\(kind.rawValue).key")
             var problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now)
-            if problem == nil && key == nil { problem = "has no key here" }
+            if problem == nil && key == nil { problem = "has no private key on this host" }
             if problem == nil, let leaf = chain.first, revoked.contains(Hexadecimal.encode(leaf.serial)) { problem = "was revoked" }
             let (first, last) = (chain.first?.notBefore ?? 0, chain.first?.notAfter ?? 0)
             return LeafState(
@@ -148,7 +148,7 @@ struct MemberCertificates: ClusterPart {
             ages, renewsItself: leaves.allSatisfy { !$0.holders.isEmpty }, failure: state.failure, host.name,
             given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.folder.map { (leaf.kind.rawValue, $0) } }))
         if news.level == .good, let refusal = leaves.compactMap(\.refusal).first {
-            (news.level, news.text) = (.warn, "certificates made elsewhere were not accepted: \(refusal)")
+            (news.level, news.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
         }
         if news.level != state.told {
             hosted.renewal.told = news.level
@@ -168,8 +168,8 @@ struct MemberCertificates: ClusterPart {
 
     /// Says when the certificates will be renewed, for people.
     private func plan(_ leaves: [LeafState]) -> String {
-        if leaves.allSatisfy({ $0.folder != nil }) { return "when others replace it" }
-        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.folder != nil }) else { return "by hand: covey certs renew \(host.name)" }
+        if leaves.allSatisfy({ $0.folder != nil }) { return "external" }
+        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.folder != nil }) else { return "manual: covey certs renew \(host.name)" }
         let next = leaves.filter { $0.folder == nil }.map(\.begins).min() ?? now
         return next > now ? "automatically in \(CertificateNews.span(next - now))" : "automatically, now"
     }
@@ -292,7 +292,7 @@ struct MemberCertificates: ClusterPart {
             if isBack { try keeper.pointLink(link, to: proof.old) }
             unsafe unlink(folders.leafProof(proof.cluster))
             throw GRPCStatus(
-                .failedPrecondition, failure + (isBack ? "; the old certificates are back" : ""))
+                .failedPrecondition, failure + (isBack ? "; the previous certificates were restored" : ""))
         }
         unsafe unlink(folders.leafProof(proof.cluster))
         hosted.renewal.failure = nil

@@ -34,7 +34,7 @@ struct Claims: ClusterPart {
                 state.digest = content.digest
                 state.generation = content.generation
             } else {
-                state.problem = "it belongs to cluster \(content.inventory.name)"
+                state.problem = "the file is for cluster \(content.inventory.name)"
             }
         }
         return state
@@ -43,12 +43,12 @@ struct Claims: ClusterPart {
     /// The inventory file that both hosts must have. It is read now, not when the operation began.
     private func agreed(_ caller: String, _ text: String) throws(GRPCStatus) -> HostInventory.Content {
         _ = keeper.hostInventory?.look()
-        guard let content = placed() else { throw keeper.denied("there is no usable inventory file of \(cluster) here") }
+        guard let content = placed() else { throw keeper.denied("this host has no usable inventory file for cluster \(cluster)") }
         let hosts = content.inventory.hosts
         guard hosts.contains(where: { Converging.name($0.name) == caller }), hosts.contains(where: { $0.name == host.name }) else {
-            throw keeper.denied("the inventory file does not name both \(caller) and this host")
+            throw keeper.denied("the inventory file does not list both \(caller) and this host")
         }
-        guard content.isSame(as: text) else { throw keeper.denied("the inventory file here differs from the operation's") }
+        guard content.isSame(as: text) else { throw keeper.denied("this host's inventory file differs from the operation's inventory") }
         return content
     }
 
@@ -58,7 +58,7 @@ struct Claims: ClusterPart {
         let operation = hosted.records.lastOperation()
         do throws(GRPCStatus) {
             guard let operation, operation.isAgents, operation.owner == caller else {
-                throw keeper.denied("\(caller) may do nothing in an operation that is not its own")
+                throw keeper.denied("\(caller) may not run steps of an operation that it does not own")
             }
             return try agreed(caller, operation.inventory)
         } catch {
@@ -70,20 +70,20 @@ struct Claims: ClusterPart {
     func claim(_ request: AgentPB.ClaimRequest, by caller: String) throws(GRPCStatus) -> AgentPB.ClaimResponse {
         if HostKeeper.isOperator(caller) { return try claim(request) }
         guard let wanted = request.operation, wanted.kind == Converging.kind, wanted.owner == caller, wanted.arguments.isEmpty
-        else { throw keeper.denied("\(caller) may claim a cluster for its own convergence only, and override nothing") }
+        else { throw keeper.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
         _ = try agreed(caller, wanted.inventory)
         if let held = hosted.records.lastOperation(), held.state == "open" {
             guard held.isAgents else {
                 return AgentPB.ClaimResponse(
                     epoch: held.epoch, heldBy: held,
-                    refusal: "operation \(held.id) (\(held.kind)) of \(held.owner) has not ended")
+                    refusal: "cluster is locked by operation \(held.id) (\(held.kind)) of \(held.owner)")
             }
             if request.takeOver && held.id != wanted.id && held.epoch < wanted.epoch {
                 // This host was away when the agents started a new operation. The procedure looks before each step, so nothing is
                 // lost.
                 var ended = held
                 ended.state = "failed"
-                ended.outcome = "\(wanted.id) took its place"
+                ended.outcome = "superseded by \(wanted.id)"
                 try hosted.records.save(ended)
             }
         }
@@ -100,19 +100,19 @@ struct Claims: ClusterPart {
 
     private func decide(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
         guard var wanted = request.operation, !wanted.id.isEmpty, wanted.epoch > 0 else {
-            throw GRPCStatus(.invalidArgument, "a claim needs an operation with an id and an epoch")
+            throw GRPCStatus(.invalidArgument, "a lock request needs an operation ID and an epoch")
         }
         var held = hosted.records.lastOperation()
         // The time of the last step here tells a caller who is refused whether somebody is at work.
         if let open = held, open.state == "open" { held?.changed = max(open.changed, hosted.records.lastStep()) }
         var answer = AgentPB.ClaimResponse(epoch: held?.epoch ?? 0)
         if let held, held.epoch >= wanted.epoch {
-            answer.refusal = "\(host.name) has seen epoch \(held.epoch)"
+            answer.refusal = "another operation has locked the cluster first (\(host.name) is at epoch \(held.epoch))"
             answer.heldBy = held
             return answer
         }
         if let held, held.state == "open", held.id != wanted.id || !request.takeOver {
-            answer.refusal = "operation \(held.id) (\(held.kind)) of \(held.owner) has not ended"
+            answer.refusal = "cluster is locked by operation \(held.id) (\(held.kind)) of \(held.owner)"
             answer.heldBy = held
             return answer
         }
@@ -141,10 +141,10 @@ struct Claims: ClusterPart {
         try fenced(header)
         guard var operation = hosted.records.lastOperation() else { return AgentPB.StepResponse() }
         guard HostKeeper.isOperator(caller) || operation.isAgents && operation.owner == caller else {
-            throw keeper.denied("\(caller) may end its own operations only")
+            throw keeper.denied("\(caller) may only end its own operations")
         }
         guard request.state == "done" || request.state == "aborted" || request.state == "failed" else {
-            throw GRPCStatus(.invalidArgument, "an operation ends as done, aborted or failed")
+            throw GRPCStatus(.invalidArgument, "the final state of an operation must be done, aborted or failed")
         }
         operation.state = request.state
         operation.outcome = request.outcome
@@ -162,13 +162,13 @@ struct Claims: ClusterPart {
     /// Refuses a step whose operation does not hold the cluster.
     func fenced(_ header: AgentPB.StepHeader) throws(GRPCStatus) {
         guard let operation = hosted.records.lastOperation() else {
-            throw GRPCStatus(.failedPrecondition, "nobody has claimed cluster \(cluster) on \(host.name)")
+            throw GRPCStatus(.failedPrecondition, "no operation has locked cluster \(cluster) on \(host.name)")
         }
         guard header.epoch == operation.epoch, header.operation == operation.id else {
             throw GRPCStatus(
                 .aborted,
-                "\(host.name) is at epoch \(operation.epoch) (operation \(operation.id) of \(operation.owner)); "
-                    + "epoch \(header.epoch) is no longer valid"
+                "epoch \(header.epoch) is no longer valid: operation \(operation.id) of \(operation.owner) has locked the "
+                    + "cluster on \(host.name) with epoch \(operation.epoch)"
             )
         }
         guard operation.state == "open" else {

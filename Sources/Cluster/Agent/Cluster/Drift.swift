@@ -41,7 +41,7 @@ struct Drift: ClusterPart {
         describeOwnSettings(&seen)
         let wanted: [RenderedFile]
         do throws(GRPCStatus) { wanted = try hosted.files.rendered(inventory, me, ledger) } catch {
-            seen.differences.append(.init(kind: .file, what: error.message, remedy: "correct it on \(host.name), then covey apply"))
+            seen.differences.append(.init(kind: .file, what: error.message, remedy: "correct it on \(host.name), then run covey apply"))
             return
         }
         seen.needsRestart = hosted.server.needsRestart(unit, wanted)
@@ -49,7 +49,7 @@ struct Drift: ClusterPart {
         seen.differences +=
             wanted.compactMap(difference)
             + strayUnits().map { path in
-                .init(kind: .file, what: "\(path) replaces the package's unit")
+                .init(kind: .file, what: "\(path) overrides the packaged unit")
             }
             + hosted.permissions.problems(wanted).map { .init(kind: .file, what: $0) }
         let client = folders.configuration(cluster) + "/client"
@@ -99,20 +99,20 @@ struct Drift: ClusterPart {
     /// Keys that root copied back belong to root, and the server fails at its next start.
     private func unreadable(_ path: String) -> String? {
         guard let owner = keeper.serverOwner, !Permissions.may(owner, read: path) else { return nil }
-        return "the server may not read its key"
+        return "the server cannot read the private key"
     }
 
     /// Finds changes that a person may have made with systemctl.
     private func unitDifferences(_ unit: AgentPB.UnitState) -> [String] {
         var found: [String] = []
         if unit.isMasked {
-            found.append("its server is masked")
+            found.append("the server unit is masked")
         } else if !unit.isEnabled {
-            found.append("its server is not enabled: it does not start with the host")
+            found.append("the server unit is not enabled, so it will not start at boot")
         }
-        if unit.active == "inactive" || unit.active == "failed" { found.append("its server is stopped") }
+        if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
         let timer = "\(folders.root)\(Self.units)/timers.target.wants/covey-health@\(cluster).timer"
-        if backend.name == "systemd", found.isEmpty, !KeyFile.exists(timer) { found.append("its health is not checked: the timer is off") }
+        if backend.name == "systemd", found.isEmpty, !KeyFile.exists(timer) { found.append("the health check timer is disabled") }
         return found
     }
 }

@@ -71,8 +71,9 @@ struct ForeignUnit: ClusterPart {
             guard isDown else {
                 throw GRPCStatus(
                     .failedPrecondition,
-                    "the member of \(host.name) runs as \(present), by settings that are not Covey's. To have Covey run it: covey migrate "
-                        + "--to covey; to leave it as it is, write unit: \(present) at \(host.name) in the inventory")
+                    "the member on \(host.name) runs under the unit \(present), which Covey does not manage. To let Covey "
+                        + "run it: covey migrate --to covey. To keep it as it is, set unit: \(present) for \(host.name) in the "
+                        + "inventory")
             }
             // Nothing starts it at the next boot; that it may not start is seen to already.
             try perform { () throws(BackendError) in try backend.setStartsWithHost(cluster, false) }
@@ -80,7 +81,7 @@ struct ForeignUnit: ClusterPart {
             Folder.sync(of: units.record(cluster))
         } else if !isDown {
             throw GRPCStatus(
-                .failedPrecondition, "covey-server@\(cluster) runs on \(host.name); \(wanted ?? "") cannot run the same member")
+                .failedPrecondition, "covey-server@\(cluster) is running on \(host.name); \(wanted ?? "") cannot run the same member")
         } else if unit.isEnabled {
             try perform { () throws(BackendError) in try backend.setStartsWithHost(cluster, false) }
         }
@@ -126,7 +127,9 @@ struct ForeignUnit: ClusterPart {
         guard let bytes = try? KeyFile.read(ownerRecord).bytes else { return }
         let ids = String(decoding: bytes, as: UTF8.self).split(separator: " ").compactMap { UInt32($0) }
         guard ids.count == 2 else {
-            throw GRPCStatus(.dataLoss, "\(ownerRecord) on \(host.name) does not say whose the data was; write its user and group there")
+            throw GRPCStatus(
+                .dataLoss,
+                "\(ownerRecord) on \(host.name) does not record the data's original owner; write the numeric user and group IDs into it")
         }
         for place in places { try give(place, ids[0], ids[1]) }
         unsafe unlink(ownerRecord)

@@ -116,7 +116,7 @@ final class HostedCluster {
             !ledger.members.contains(where: { $0.name == keeper.host.name })
         else { return }
         // Even if this cannot be recorded, the host is still not a member.
-        try? audit.add(step: "recover", phase: "intent", "\(keeper.host.name) is not a member: its server is stopped and masked")
+        try? audit.add(step: "recover", phase: "intent", "\(keeper.host.name) is not a member: its server was stopped and masked")
         do throws(BackendError) { try server.standDown() } catch { Output.error("covey agent: \(name): \(error)\n") }
     }
 }

@@ -45,15 +45,15 @@ struct MemberData: ClusterPart {
             owner != LogIdentity(member: MemberID(member), cluster: ClusterID(cluster))
         else { return nil }
         let other = ledger.members.first { UInt64($0.id, radix: 16) == owner.member.rawValue }
-        return "the data on \(host.name) belongs to \(owner)\(other.map { " (\($0.name), \($0.peerURL))" } ?? ""); "
-            + "\(host.name) is member \(MemberID(member)) of cluster \(ClusterID(cluster)). Put each member's data back on its own host; "
-            + "if that of \(host.name) is gone: covey member rebuild \(host.name)"
+        return "the data on \(host.name) belongs to \(owner)\(other.map { " (\($0.name), \($0.peerURL))" } ?? ""); \(host.name) is "
+            + "member \(MemberID(member)) of cluster \(ClusterID(cluster)). Move each member's data back to its own host; if the "
+            + "data of \(host.name) is lost: covey member rebuild \(host.name)"
     }
 
     /// A server is started only on the data that the ledger expects, and an old member never starts with an empty folder.
     func guardIdentity() throws(GRPCStatus) {
         guard let ledger = try hosted.records.ledger() else {
-            throw GRPCStatus(.failedPrecondition, "\(host.name) has no ledger of \(cluster): nothing may be started")
+            throw GRPCStatus(.failedPrecondition, "refusing to start the server: \(host.name) has no membership ledger for \(cluster)")
         }
         guard let me = ledger.members.first(where: { $0.name == host.name }) else {
             throw refused("\(host.name) is not a member of \(cluster)")
@@ -65,13 +65,13 @@ struct MemberData: ClusterPart {
         let token = Identity.token(path)
         if hasData && token != ledger.token && !isOwn(ledger, me) {
             throw refused(
-                "the data on \(host.name) belongs to another cluster or incarnation, or its owner is unknown; "
-                    + "to set it aside and fetch all data from the others: covey member rebuild \(host.name)")
+                "the data on \(host.name) belongs to another cluster or incarnation, or its owner is unknown; to quarantine "
+                    + "it and resync from the other members: covey member rebuild \(host.name)")
         }
         if !hasData && me.wasStarted && ledger.state == .active {
             throw refused(
-                "the data of \(host.name) is gone, but it was member \(me.id); to fetch all data from the others: "
-                    + "covey member rebuild \(host.name)"
+                "the data of \(host.name) (member \(me.id)) is missing; to resync from the other members: covey member "
+                    + "rebuild \(host.name)"
             )
         }
         if token != ledger.token {

@@ -129,7 +129,8 @@ struct MemberFiles: ClusterPart {
         else { return }
         throw GRPCStatus(
             .failedPrecondition,
-            "the server on \(host.name) would not start with its settings: \(reason). Correct \(folders.ownSettings(inventory.name)) there")
+            "the server on \(host.name) would not start with its settings: \(reason). Correct the files in "
+                + "\(folders.ownSettings(inventory.name)) on that host")
     }
 
     /// The files of this host, according to the inventory in effect.

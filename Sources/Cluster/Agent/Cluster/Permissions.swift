@@ -20,8 +20,8 @@ struct Permissions: ClusterPart {
         let closed = readable(files).first { !Self.may(owner, read: $0.path, isFolder: $0.isFolder) }
         let foreign = dataFolders().lazy.compactMap { strange(owner, $0) }.first
         return [
-            closed.map { "the server may not read \(keeper.shown($0.path))" },
-            foreign.map { "\(keeper.shown($0)) does not belong to the server, which cannot work on it" },
+            closed.map { "the server cannot read \(keeper.shown($0.path))" },
+            foreign.map { "\(keeper.shown($0)) is not owned by the server's user" },
         ].compactMap { $0 }
     }
 

@@ -82,7 +82,7 @@ struct Records: ClusterPart {
             let ledger = Ledger(json)
         else {
             throw GRPCStatus(
-                .failedPrecondition, "\(folders.ledger(cluster)) on \(host.name) cannot be read as a ledger")
+                .failedPrecondition, "\(folders.ledger(cluster)) on \(host.name) is not a valid membership ledger")
         }
         return ledger
     }

@@ -65,7 +65,7 @@ final class Convergence: @unchecked Sendable {
         case .broken(let lines):
             isNew(lines.joined())
             let text = lines.joined(separator: "; ")
-            tell(ConvergenceNews(news: "not used: \(text)", isConducting: isConducting), nil, broken: lines)
+            tell(ConvergenceNews(news: "ignored: \(text)", isConducting: isConducting), nil, broken: lines)
         case .good(let content):
             isNew(content.digest + " \(content.generation)")
             look(content)
@@ -124,10 +124,10 @@ final class Convergence: @unchecked Sendable {
             forget()
             tell(ConvergenceNews(news: "waiting for an operator: \(text)", needsOperator: true), content.inventory)
         case .follows(let other):
-            tell(ConvergenceNews(news: "\(other) is making the change"), content.inventory)
+            tell(ConvergenceNews(news: "\(other) is coordinating the change"), content.inventory)
         case .conducts(let resuming):
             if now >= nextTry { return conduct(content, resuming) }
-            if let failure { tell(ConvergenceNews(news: "failed, and will be tried again: \(failure)"), content.inventory) }
+            if let failure { tell(ConvergenceNews(news: "failed, will retry: \(failure)"), content.inventory) }
         }
     }
 
@@ -140,7 +140,7 @@ final class Convergence: @unchecked Sendable {
 
     private func conduct(_ content: HostInventory.Content, _ resuming: AgentPB.Operation?) {
         isConducting = true
-        let what = resuming.map { "continues \($0.id)" } ?? "is making the change"
+        let what = resuming.map { "is resuming \($0.id)" } ?? "is coordinating the change"
         tell(ConvergenceNews(news: "this host \(what)", isConducting: true), content.inventory)
         let work = Conductor(
             content: content, path: path, folders: folders, host: host, resuming: resuming, soak: soak)
@@ -162,7 +162,7 @@ final class Convergence: @unchecked Sendable {
         }
         self.failure = failure.text
         nextTry = Clock.monotonic() + backoff.failed(chance: Double.random(in: 0..<1))
-        tell(ConvergenceNews(news: "failed, and will be tried again: \(failure.text)"), content.inventory)
+        tell(ConvergenceNews(news: "failed, will retry: \(failure.text)"), content.inventory)
     }
 
     // MARK: Telling

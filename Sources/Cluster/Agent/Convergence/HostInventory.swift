@@ -59,7 +59,7 @@ struct HostInventory: Sendable {
         stamp = seen
         // Whoever can write this file decides what runs here.
         if status.st_uid != 0 && status.st_uid != geteuid() {
-            state = .broken(["\(path): error: it belongs neither to root nor to the agent; run: chown root \(path)"])
+            state = .broken(["\(path): error: the file is owned neither by root nor by the agent's user; run: chown root \(path)"])
         } else {
             state = Self.read(path)
         }
@@ -70,7 +70,7 @@ struct HostInventory: Sendable {
         let file: KeyFile.Contents
         do throws(PKIError) { file = try KeyFile.read(path) } catch { return .broken(["\(path): error: \(error)"]) }
         guard file.mode & 0o022 == 0 else {
-            return .broken(["\(path): error: others than its owner can write to it; run: chmod go-w \(path)"])
+            return .broken(["\(path): error: the file is writable by group or others; run: chmod go-w \(path)"])
         }
         do throws(InventoryFile.Failure) {
             let read = try InventoryFile.parse(file.bytes, path)

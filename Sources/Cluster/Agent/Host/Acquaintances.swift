@@ -33,7 +33,7 @@ struct Acquaintances: HostPart {
         guard !HostKeeper.isOperator(caller) else { return }
         let known = knownInventories
         guard known.isEmpty || known.contains(where: { $0.hosts.contains { AgentIdentity.commonName($0.name) == caller } }) else {
-            throw GRPCStatus(.permissionDenied, "\(host.name): \(caller) does not belong to a host of a cluster here, or not any more")
+            throw GRPCStatus(.permissionDenied, "\(host.name): \(caller) is not, or is no longer, in any inventory on this host")
         }
     }
 
@@ -42,11 +42,14 @@ struct Acquaintances: HostPart {
             let known = knownInventories
             guard request.program.isEmpty || known.contains(where: { $0.installedProgram == request.program }) else {
                 throw GRPCStatus(
-                    .permissionDenied, "\(host.name): \(caller) may not name the program \(request.program): no inventory here has it")
+                    .permissionDenied,
+                    "\(host.name): \(caller) may not probe the binary \(request.program): no inventory on this host names it")
             }
             guard request.dataDirectory.isEmpty || known.contains(where: { $0.dataDirectory == request.dataDirectory }) else {
                 throw GRPCStatus(
-                    .permissionDenied, "\(host.name): \(caller) may not name the folder \(request.dataDirectory): no inventory here has it")
+                    .permissionDenied,
+                    "\(host.name): \(caller) may not probe the directory \(request.dataDirectory): no inventory on this host "
+                        + "names it")
             }
         }
         return try keeper.checks.describe(request)
@@ -58,6 +61,6 @@ struct Acquaintances: HostPart {
         guard !HostKeeper.isOperator(caller) else { return }
         let addresses = Set(knownInventories.flatMap { $0.hosts.map(\.address) })
         guard let stranger = edges.first(where: { !addresses.contains($0.address) }) else { return }
-        throw GRPCStatus(.permissionDenied, "\(host.name): \(stranger.address) is not a host of a cluster here")
+        throw GRPCStatus(.permissionDenied, "\(host.name): \(stranger.address) is not in any inventory on this host")
     }
 }

@@ -28,7 +28,10 @@ struct HostChecks: HostPart {
         var checks = [clock, swap, diskSpace(parent), fileSystem(parent)]
         if let ledger = try keeper.cluster(request.cluster).records.ledger() {
             let foreign = keeper.cluster(request.cluster).data.foreignData(ledger)
-            checks.append(check("data.owner", foreign == nil ? .pass : .fail, foreign ?? "its own", "as it says"))
+            checks.append(
+                check(
+                    "data.owner", foreign == nil ? .pass : .fail, foreign ?? "the data belongs to this member",
+                    "follow the instructions in the finding"))
         } else {
             let path = folders.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
             let isInUse = isInUse(path, request.cluster)
@@ -54,7 +57,7 @@ struct HostChecks: HostPart {
                 check(
                     "engine.program", version.isEmpty ? .fail : .pass,
                     "\(request.program): \(version.isEmpty ? "no working \(EtcdStep.known)" : version)",
-                    "apt install etcd-server, or name another in spec.server.program"))
+                    "apt install etcd-server, or set spec.server.program to another binary"))
         }
         answer.checks = checks
         return answer
@@ -68,9 +71,9 @@ struct HostChecks: HostPart {
 
     /// A member that started before a library was upgraded still uses the old one.
     func libraries(_ replaced: Int) -> AgentPB.Check {
-        let evidence = "its member still runs \(replaced) that have since been replaced on disk"
+        let evidence = "the member still uses \(replaced) shared libraries that have since been replaced on disk"
         return check(
-            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "as on disk" : evidence, "covey restart \(host.name)")
+            "member.libraries", replaced == 0 ? .pass : .warn, replaced == 0 ? "up to date" : evidence, "covey restart \(host.name)")
     }
 
     /// The nearest existing folder above the data.
@@ -88,15 +91,15 @@ struct HostChecks: HostPart {
     private var clock: AgentPB.Check {
         check(
             "clock.synchronised", isClockKept ? .pass : .warn,
-            isClockKept ? "synchronised" : "not synchronised, says the kernel",
-            "run a time service (systemd-timesyncd, chrony)")
+            isClockKept ? "synchronised" : "clock is not NTP-synchronized",
+            "run an NTP service (systemd-timesyncd, chrony)")
     }
 
     private var swap: AgentPB.Check {
         let devices = lines("/proc/swaps").dropFirst().count
         return check(
-            "os.swap", devices == 0 ? .pass : .warn, "\(devices) devices",
-            "swapping slows members down; switch it off")
+            "os.swap", devices == 0 ? .pass : .warn, "\(devices) swap devices",
+            "swapping slows members down; disable swap")
     }
 
     private func diskSpace(_ path: String) -> AgentPB.Check {
@@ -122,7 +125,7 @@ struct HostChecks: HostPart {
         }
         // NFS does not keep its promises about durability; the others are only for experiments.
         return check(
-            "disk.filesystem", name == "nfs" ? .fail : .warn, name, "data belongs on a local file system: ext4 or xfs")
+            "disk.filesystem", name == "nfs" ? .fail : .warn, name, "use a local file system for the data: ext4 or xfs")
     }
 
     /// Whatever the records lack, nobody is told to touch data that a server is using.
@@ -131,11 +134,11 @@ struct HostChecks: HostPart {
         let owner = keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data"
         if isInUse {
             return check(
-                "data.empty", .fail, "a member runs on \(owner) in \(path), and the agent has no record of it",
-                "leave the data alone; covey apply brings the record from the other hosts")
+                "data.empty", .fail, "a running member uses \(owner) in \(path), but the agent has no record of it",
+                "do not touch the data; covey apply restores the record from the other hosts")
         }
         return check(
-            "data.empty", .fail, "\(path) holds \(owner), and the agent has no record of it",
+            "data.empty", .fail, "\(path) contains \(owner), but the agent has no record of it",
             "if it belongs to this cluster, covey apply adds the record; if it is not needed any more: mv \(path) \(path).old")
     }
 
@@ -152,12 +155,12 @@ struct HostChecks: HostPart {
     private func port(_ port: Int, _ address: String) -> AgentPB.Check {
         do throws(SystemError) {
             guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first else {
-                return check("port.\(port)", .fail, "\(address) is not an address")
+                return check("port.\(port)", .fail, "\(address) is not a valid address")
             }
             close(try Socket.listen(place))
             return check("port.\(port)", .pass, "free on \(address)")
         } catch {
-            return check("port.\(port)", .fail, "\(address): \(error.reason)", "another program uses it: ss -ltnp")
+            return check("port.\(port)", .fail, "\(address): \(error.reason)", "another process is using the port; find it with: ss -ltnp")
         }
     }
 
@@ -189,7 +192,7 @@ struct HostChecks: HostPart {
             p99,
             check(
                 "disk.fdatasync", p99 > 25_000_000 ? .fail : p99 > 10_000_000 ? .warn : .pass, text,
-                "it should take at most 10 ms: use a faster disk, or a separate one")
+                "fsync p99 should be at most 10 ms: use a faster or dedicated disk")
         )
     }
 
@@ -204,13 +207,13 @@ struct HostChecks: HostPart {
         let isRefused = unsafe statvfs(path, &status) == 0 && status.f_flag & Self.noExecution != 0
         return check(
             "slots.exec", isRefused ? .fail : .pass, isRefused ? "\(path) is on a file system mounted noexec" : path,
-            "mount \(folders.versions) without noexec: servers are started from there")
+            "mount \(folders.versions) without noexec: server binaries are run from there")
     }
 
     private var units: AgentPB.Check {
         do throws(BackendError) {
             _ = try backend.state("preflight")
-            return check("systemd.bus", .pass, "answers")
+            return check("systemd.bus", .pass, "reachable")
         } catch {
             return check("systemd.bus", .fail, error.description, "the agent must reach systemd over the system bus")
         }
@@ -230,8 +233,8 @@ struct HostChecks: HostPart {
         guard engineVersion(program).isEmpty else { return }
         throw GRPCStatus(
             .failedPrecondition,
-            "\(program) on \(host.name) is not a working \(EtcdStep.known); install it (apt install etcd-server), or name another in "
-                + "spec.server.program")
+            "\(program) on \(host.name) is not a working \(EtcdStep.known); install it (apt install etcd-server), or set "
+                + "spec.server.program to another binary")
     }
 
     /// For example `3.5.1`; empty when the program does not run or is not an etcd of these versions.

@@ -104,7 +104,7 @@ final class HostKeeper {
     }
 
     func release(_ request: AgentPB.ReleaseRequest, by caller: String) throws(GRPCStatus) -> AgentPB.StepResponse {
-        guard let header = request.header else { throw GRPCStatus(.invalidArgument, "a step needs a header") }
+        guard let header = request.header else { throw GRPCStatus(.invalidArgument, "the step request has no header") }
         try checkName(header.cluster)
         return try cluster(header.cluster).claims.release(request, header, by: caller)
     }

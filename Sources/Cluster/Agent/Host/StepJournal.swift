@@ -44,7 +44,7 @@ struct StepJournal {
                 break
             }
             if json["previous"]?.string != last {
-                damage = damage ?? "\(path): line \(number + 1) does not follow the one before it"
+                damage = damage ?? "\(path): line \(number + 1) breaks the checksum chain"
             }
             note(json["step"]?.string ?? "", json["phase"]?.string ?? "")
             last = checksum

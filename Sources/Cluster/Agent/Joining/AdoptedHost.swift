@@ -1,6 +1,6 @@
 // What `covey adopt` does on a host that may have no agent yet, over ssh and as root:
 //
-//     look      which servers of etcd run here, and what they were started with; nothing is changed
+//     inspect   which servers of etcd run here, and what they were started with; nothing is changed
 //     prepare   links to the certificates its server uses, where the agent looks for them, and the agent's way to the data
 //
 // The server itself is not touched.
@@ -23,11 +23,11 @@ struct AdoptedHost {
         do {
             let input = try JSONValue(parsing: StandardInput.read())
             switch phase {
-            case "look": Output.data(JSONValue.object([.init("processes", .array(processes().map(\.json)))]).text() + "\n")
+            case "inspect": Output.data(JSONValue.object([.init("processes", .array(processes().map(\.json)))]).text() + "\n")
             case "prepare":
                 try prepare(input)
                 Output.data("{}\n")
-            default: throw Refused(description: "`covey agent adopt` is what `covey adopt` calls: look or prepare")
+            default: throw Refused(description: "`covey agent adopt` is used internally by `covey adopt`; expected inspect or prepare")
             }
             return 0
         } catch {
@@ -58,7 +58,7 @@ struct AdoptedHost {
         // As the process sees it, which may be in a container.
         do {
             found.file = try Self.settings(KeyFile.read(place + "/root" + path).bytes)
-        } catch { found.problem = "its file of settings cannot be read: \(error)" }
+        } catch { found.problem = "cannot read the etcd configuration file: \(error)" }
         return found
     }
 
@@ -101,7 +101,7 @@ struct AdoptedHost {
     private func prepare(_ input: JSONValue) throws {
         guard let cluster = input["cluster"]?.string, isPlainName(cluster), let folder = input["folder"]?.string, folder.hasPrefix("/"),
             let files = input["files"]?.members, let data = input["data"]?.array?.compactMap(\.string)
-        else { throw Refused(description: "nothing was said to prepare") }
+        else { throw Refused(description: "the prepare request is incomplete") }
         let place = folders.root + folder
         // The server's user passes through the first of them.
         try KeyFile.makeFolder(folders.configuration(cluster), mode: 0o755)
@@ -109,10 +109,10 @@ struct AdoptedHost {
         if !files.isEmpty { try KeyFile.makeFolder(place, mode: 0o750) }
         for file in files {
             guard let target = file.value.string, !file.name.contains("/"), KeyFile.exists(folders.root + target) else {
-                throw Refused(description: "\(file.value.string ?? file.name) is not there")
+                throw Refused(description: "\(file.value.string ?? file.name) does not exist")
             }
             guard !["/home/", "/root/", "/tmp/", "/var/tmp/", "/run/user/"].contains(where: target.hasPrefix) else {
-                throw Refused(description: "\(target): agents do not see what is in people's and temporary folders; keep it below /etc")
+                throw Refused(description: "\(target): the agent cannot read home or temporary directories; move the file under /etc")
             }
             let link = "\(place)/\(file.name)"
             unsafe unlink(link)

@@ -50,22 +50,23 @@ struct Allegiance {
     private func belongs(to current: Certificate) -> JoinCommand.Refused {
         JoinCommand.Refused(
             description: """
-                this host belongs to "\(current.commonName)" (\(AuthorityPin.of(current).prefix(23))...), and nothing was changed.
-                To work on its cluster from another machine: covey operator request, on that machine.
-                To enroll it again: covey enroll, on the machine that has this authority.
-                If that authority is lost: covey agent release, on this host, lets another one take over.
+                this host is already enrolled with the CA "\(current.commonName)" (\(AuthorityPin.of(current).prefix(23))...). Nothing \
+                was changed.
+                To manage its cluster from another machine, run there: covey operator request
+                To enroll it again, run on the machine that has this CA: covey enroll
+                If that CA is lost, run on this host to allow another one: covey agent release
                 """)
     }
 
     private func refused(_ refusal: EnrolmentTokens.Refusal) -> JoinCommand.Refused {
         let text =
             switch refusal {
-            case .used: "has already admitted another authority"
+            case .used: "has already been used"
             case .expired(let seconds): "expired \(CertificateNews.span(seconds)) ago"
-            case .notValid, .otherHost: "was not printed by this host"
-            case .records(let reason): "cannot be looked up: \(reason)"
+            case .notValid, .otherHost: "was not created on this host"
+            case .records(let reason): "cannot be checked: \(reason)"
             }
-        return JoinCommand.Refused(description: "the token of --release \(text); print another on this host: covey agent release")
+        return JoinCommand.Refused(description: "the --release token \(text); create a new one on this host: covey agent release")
     }
 
     /// Runs `covey agent release` and returns the exit code.
@@ -79,10 +80,10 @@ struct Allegiance {
             let token = try tokens.make(for: Self.here, lifetimeSeconds: Self.releaseSeconds, now: now)
             Output.error(
                 """
-                This host belongs to "\(current.commonName)". For \(CertificateNews.span(Self.releaseSeconds)) this token lets one other \
-                authority take over:
+                This host is enrolled with the CA "\(current.commonName)". For \(CertificateNews.span(Self.releaseSeconds)), this token \
+                allows one enrollment with another CA:
                 covey enroll HOST --release TOKEN, or covey agent join ... --release TOKEN.
-                From then on the machine with the present authority cannot reach this host any more. Its members keep running.
+                After that, the machine with the current CA can no longer manage this host. Its members keep running.
 
                 """)
             if Output.isForPrograms.isMarked { Output.json(["token": .string(token)]) } else { Output.data(token + "\n") }

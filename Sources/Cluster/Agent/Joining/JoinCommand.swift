@@ -22,7 +22,7 @@ struct JoinCommand {
             switch phase {
             case "request": Output.data(try request(input).text() + "\n")
             case "install": Output.data(try install(input).text() + "\n")
-            default: throw Refused(description: "`covey agent join` is what `covey enroll` calls: request or install")
+            default: throw Refused(description: "`covey agent join` is used internally by `covey enroll`; expected request or install")
             }
             return 0
         } catch {
@@ -35,7 +35,7 @@ struct JoinCommand {
     private var pendingHost: String { folders.identity + "/host.json.pending" }
 
     private func request(_ input: JSONValue) throws -> JSONValue {
-        guard let host = HostRecord(input) else { throw Refused(description: "no host was named") }
+        guard let host = HostRecord(input) else { throw Refused(description: "the request names no host") }
         // A refusal is reported before anything is made, here or on the operator's machine. The check that counts is repeated when
         // the identity arrives.
         try Allegiance(folders).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")
@@ -55,7 +55,8 @@ struct JoinCommand {
             let old = HostRecord(json), old.name != name, !isElsewhere(old.address)
         {
             throw Refused(
-                description: "this host is \(old.name) already, not \(name). Hosts keep their names: write \(old.name) in the inventory")
+                description: "this host is already enrolled as \(old.name), not \(name). Hosts cannot be renamed: use \(old.name) in the "
+                    + "inventory")
         }
         try KeyFile.makeFolder(folders.identity, mode: 0o755)
         guard unsafe chmod(folders.identity, 0o700) == 0 else { throw SystemError("chmod", folders.identity) }
@@ -73,7 +74,7 @@ struct JoinCommand {
     private func install(_ input: JSONValue) throws -> JSONValue {
         guard let certificate = input["certificate"]?.string, let authority = input["authority"]?.string,
             let pin = input["pin"]?.string
-        else { throw Refused(description: "no certificate was sent") }
+        else { throw Refused(description: "the request contains no certificate") }
         let isStarted = try take(
             certificate: Array(certificate.utf8), authority: Array(authority.utf8), pin: pin, release: input["release"]?.string ?? "")
         return .object([.init("started", .string(isStarted ? "systemd" : "no"))])
@@ -81,13 +82,13 @@ struct JoinCommand {
 
     /// Returns true when the agent was started with it.
     func take(certificate: [UInt8], authority: [UInt8], pin: String, release: String) throws -> Bool {
-        let ca = try Certificate.chain(pem: authority, source: "authority")
+        let ca = try Certificate.chain(pem: authority, source: "CA certificate")
         guard AuthorityPin.matches(pin, ca[0]) else {
-            throw Refused(description: "the authority is not the expected one (\(pin.prefix(16)))")
+            throw Refused(description: "the CA does not match the expected fingerprint (\(pin.prefix(16)))")
         }
         let leaf = try Certificate.chain(pem: certificate, source: "certificate")[0]
         guard leaf.belongs(to: try PrivateKey.load(pendingKey)) else {
-            throw Refused(description: "the certificate is not for the key made here")
+            throw Refused(description: "the certificate does not match the key generated on this host")
         }
         try Allegiance(folders).change(to: ca[0], release: release)
         try KeyFile.write(authority, to: folders.authority, mode: 0o644)

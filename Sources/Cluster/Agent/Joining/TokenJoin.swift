@@ -64,7 +64,7 @@ struct TokenJoin: Sendable {
                 .init(trustedCA: trusted, serverName: EnrolmentTokens.serverName), RPC.Enrolment.join,
                 AgentPB.JoinRequest(token: token, host: host, request: Array(request.utf8)))
             guard let json = try? JSONValue(parsing: answer.record), let record = HostRecord(json), record.name == host else {
-                return "the operator's machine did not say who this host is"
+                return "the operator's machine returned no valid record for this host"
             }
             try command.notePending(record)
             let started = try command.take(
@@ -80,12 +80,12 @@ struct TokenJoin: Sendable {
     private func fetchAuthority() async throws -> Certificate {
         let answer: AgentPB.EnrolmentAuthorityResponse = try await ask(
             .init(insecureSkipVerify: true), RPC.Enrolment.authority, AgentPB.EnrolmentAuthorityRequest())
-        let authority = try Certificate.chain(pem: answer.pem, source: "what \(server) sent")[0]
+        let authority = try Certificate.chain(pem: answer.pem, source: "the CA certificate from \(server)")[0]
         guard AuthorityPin.matches(pin, authority) else {
             throw JoinCommand.Refused(
                 description:
-                    "\(server) has the authority \(AuthorityPin.of(authority)), not the one of --ca-pin; the token was not sent. "
-                    + "Compare the line with the one `covey enroll --token` printed")
+                    "the CA of \(server) has fingerprint \(AuthorityPin.of(authority)), which does not match --ca-pin; the "
+                    + "token was not sent. Compare your command with the one that `covey enroll --token` printed")
         }
         return authority
     }

@@ -24,10 +24,10 @@ enum BackupLook: HostLook {
         guard isSilent || report.isTaking else { return nil }
         let level =
             report.isTaking ? BackupHealth(order.schedule, verified: report.verified?.taken, since: report.since, now: now).level : .good
-        let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup was verified yet"
+        let last = report.verified.map { "the last verified backup was taken at \($0.taken)" } ?? "no backup has been verified yet"
         let trouble =
             isSilent
-            ? "the backup process on \(host.host.name) has been silent for \(silence / 60) min"
+            ? "the backup process on \(host.host.name) has not reported for \(silence / 60) min"
             : report.targets.lazy.compactMap { $0.trouble ?? $0.changesTrouble }.first
         switch level {
         case .missedTwo: return Finding(trouble: .backups, evidence: last + (trouble.map { "; \($0)" } ?? ""), remedy: journal)
@@ -48,7 +48,7 @@ enum BackupLook: HostLook {
     private static func late(_ report: BackupReport, _ now: Moment) -> String? {
         report.targets.lazy.compactMap { target in
             guard let last = target.changesMoment ?? target.verified?.taken, now.seconds - last.seconds > lagSeconds else { return nil }
-            return "no change has reached \(target.name) since \(Moment(seconds: last.seconds))"
+            return "no changes have been uploaded to \(target.name) since \(Moment(seconds: last.seconds))"
         }.first
     }
 
@@ -56,7 +56,9 @@ enum BackupLook: HostLook {
     private static func good(_ report: BackupReport, _ last: String) -> String {
         var text = last + (report.verified.map { ", revision \($0.revision)" } ?? "")
         // Only the state of the target that is furthest behind can be relied on.
-        if let until = report.targets.compactMap(\.changesMoment).min() { text += "; any moment up to \(Moment(seconds: until.seconds))" }
+        if let until = report.targets.compactMap(\.changesMoment).min() {
+            text += "; point-in-time recovery up to \(Moment(seconds: until.seconds))"
+        }
         return text + (report.isSealed ? "" : "; NOT ENCRYPTED")
     }
 }

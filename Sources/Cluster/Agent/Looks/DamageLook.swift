@@ -11,6 +11,6 @@ enum DamageLook: HostLook {
         guard let note = try? KeyFile.read(file) else { return nil }
         let what = String(decoding: note.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
         return Finding(
-            trouble: .damagedData, evidence: "its disk has damaged \(what)", remedy: "covey member rebuild \(host.host.name)")
+            trouble: .damagedData, evidence: "on-disk corruption in \(what)", remedy: "covey member rebuild \(host.host.name)")
     }
 }

@@ -8,7 +8,9 @@ enum DataLook: HostLook {
         if Trouble.isDataAway(by: host.lastOperation(member.cluster), member.unit) { return nil }
         let data = member.data + "/member"
         guard let gone = [data, member.log].first(where: { !KeyFile.exists($0) }) else { return nil }
-        let loss = member.unit.mainProcess > 0 ? ", and its server still runs: what only the server has is lost when it ends" : ""
-        return Finding(trouble: .data, evidence: "\(host.shown(gone)) is gone\(loss)", remedy: "covey member rebuild \(host.host.name)")
+        let loss =
+            member.unit.mainProcess > 0
+            ? ", but the server is still running: data that only this server has will be lost when it exits" : ""
+        return Finding(trouble: .data, evidence: "\(host.shown(gone)) is missing\(loss)", remedy: "covey member rebuild \(host.host.name)")
     }
 }

@@ -16,8 +16,8 @@ enum DiskLook: HostLook {
             guard free < min(roomMin, size / smallDiskShare) else { continue }
             return Finding(
                 trouble: .disk,
-                evidence: "\(free >> 20) MiB are free in \(host.shown(folder)): the member will stop when it needs more",
-                remedy: "free some space there, on \(host.host.name)")
+                evidence: "only \(free >> 20) MiB free in \(host.shown(folder)): the member will stop when it runs out of space",
+                remedy: "free up disk space on \(host.host.name)")
         }
         return nil
     }

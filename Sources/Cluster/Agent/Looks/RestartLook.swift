@@ -8,7 +8,7 @@ enum RestartLook: HostLook {
         guard watch.isCircle else { return nil }
         return Finding(
             trouble: .restarts,
-            evidence: "its server was restarted \(watch.count) times in \(RestartWatch.window / 60) minutes\(member.unit.said)",
+            evidence: "the server was restarted \(watch.count) times in \(RestartWatch.window / 60) minutes\(member.unit.said)",
             remedy: "on \(host.host.name): journalctl -u covey-server@\(member.cluster)")
     }
 }

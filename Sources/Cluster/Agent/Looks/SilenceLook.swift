@@ -8,7 +8,7 @@ enum SilenceLook: HostLook {
         // The server writes it before it falls silent, and removes it when it has everything again.
         guard KeyFile.exists(member.data + "/member/silent") else { return nil }
         return Finding(
-            trouble: .oldData, evidence: "its data is older than what it has acknowledged, so it does not vote",
-            remedy: "it catches up by itself while another member leads; when none does: covey recover plan")
+            trouble: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
+            remedy: "it catches up automatically while another member is leader; if there is no leader: covey recover plan")
     }
 }

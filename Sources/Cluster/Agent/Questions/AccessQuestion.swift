@@ -27,7 +27,7 @@ enum AccessQuestion: OrderedQuestion {
                 return AccessFinding()
             }
             place = text
-        } catch { return AccessFinding(trouble: "its settings cannot be read: \(error)") }
+        } catch { return AccessFinding(trouble: "cannot read the server configuration: \(error)") }
         let search = AccessSearch(revision: order.revision, key: order.key)
         if place == AccessWriter.journal {
             return AccessFinding(place: "the journal", line: search.journal(of: "covey-server@\(cluster).service"))
@@ -35,7 +35,7 @@ enum AccessQuestion: OrderedQuestion {
         do throws(SystemError) {
             let found = try search.run(in: place)
             return AccessFinding(place: place, line: found.line, since: found.since)
-        } catch { return AccessFinding(trouble: "its access log cannot be read: \(error)") }
+        } catch { return AccessFinding(trouble: "cannot read the access log: \(error)") }
     }
 }
 

@@ -13,7 +13,7 @@ enum HandshakeQuestion: HostQuestion {
         _ question: AgentPB.ShakeHandsRequest, _ caller: AuditCaller, _ agent: AgentService
     ) async throws(GRPCStatus) -> AgentPB.ShakeHandsResponse {
         guard isPlainName(question.cluster), question.edges.count <= EdgeCheck.edgesMax else {
-            throw GRPCStatus(.invalidArgument, "a cluster, and at most \(EdgeCheck.edgesMax) edges at a time")
+            throw GRPCStatus(.invalidArgument, "the request must name a cluster and at most \(EdgeCheck.edgesMax) endpoints")
         }
         let folders = try await agent.host(as: caller) { keeper throws(GRPCStatus) in
             try keeper.acquaintances.admit(question.edges, by: caller.name)

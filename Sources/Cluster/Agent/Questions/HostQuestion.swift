@@ -38,7 +38,7 @@ extension OrderedQuestion {
 
     static func answer(_ question: Question, _ caller: AuditCaller, _ agent: AgentService) async throws(GRPCStatus) -> Answer {
         guard let order = question.wanted, let cluster = question.header?.cluster, isPlainName(cluster) else {
-            throw GRPCStatus(.invalidArgument, question.complaint ?? "a question is about a cluster")
+            throw GRPCStatus(.invalidArgument, question.complaint ?? "the request must name a cluster")
         }
         return OrderAnswer(isChanged: false, evidence: "", facts: try await facts(order, of: cluster, caller, agent))
     }

@@ -24,7 +24,7 @@ extension HostedCluster {
     func take(_ told: OperationNews, from caller: String) throws(GRPCStatus) {
         guard let operation = records.lastOperation(), operation.id == told.operation, operation.state == "open",
             HostKeeper.isOperator(caller) || operation.owner == caller
-        else { throw keeper.denied("\(told.operation) is no operation of \(caller) that is under way here") }
+        else { throw keeper.denied("\(told.operation) is not an open operation of \(caller) on this host") }
         if let news, news.operation == told.operation, news.number >= told.number { return }
         news = told
     }

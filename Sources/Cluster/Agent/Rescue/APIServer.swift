@@ -32,9 +32,9 @@ struct APIServerPlaces: Sendable {
 
     /// If there are two manifests, only a person can say which one is right.
     func check(_ host: String) throws(GRPCStatus) {
-        guard isPlaced || isSetAside else { throw GRPCStatus(.failedPrecondition, "\(host) has no API server: there is no \(manifest)") }
+        guard isPlaced || isSetAside else { throw GRPCStatus(.failedPrecondition, "\(host) has no API server: \(manifest) does not exist") }
         guard !isPlaced || !isSetAside else {
-            throw GRPCStatus(.failedPrecondition, "\(host) has both \(manifest) and \(aside); remove the one that is not to be used")
+            throw GRPCStatus(.failedPrecondition, "\(host) has both \(manifest) and \(aside); remove the one that should not be used")
         }
     }
 
@@ -51,7 +51,7 @@ struct APIServerPlaces: Sendable {
             case .success(let answer):
                 // 401 means that it admits no anonymous callers. It answers 403 until it has read its own rules.
                 sight.isReady = answer.status == 200 || answer.status == 401
-                sight.words = "it answers \(answer.status)"
+                sight.words = "HTTP status \(answer.status)"
             case .failure(.refused(let reason)): (sight.isListening, sight.words) = (false, reason)
             case .failure(let error): sight.words = "\(error)"
             }

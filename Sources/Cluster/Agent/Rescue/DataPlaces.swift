@@ -32,7 +32,7 @@ struct DataPlaces: Sendable {
     init(_ cluster: String, _ host: HostKeeper) throws(GRPCStatus) {
         try host.checkName(cluster)
         guard let program = MemberProcess.installedProgram() else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name): the agent cannot find its own program")
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name): the agent cannot find its own binary")
         }
         let (folders, inventory) = (host.folders, host.storedInventory(cluster))
         let isUnit = host.backend.name == "systemd"
@@ -57,12 +57,12 @@ struct DataPlaces: Sendable {
     // MARK: Work on it, which blocks
 
     func inspect() -> Result<Remains, GRPCStatus> {
-        guard KeyFile.exists(member), KeyFile.exists(log) else { return .failure(GRPCStatus(.notFound, "its data is gone")) }
+        guard KeyFile.exists(member), KeyFile.exists(log) else { return .failure(GRPCStatus(.notFound, "data directory is missing")) }
         let words = ["inspect", data, "-w", "json", "--ack-watermark-file", promises] + (wal.map { ["--wal-dir", $0] } ?? [])
         let answer = tool.run(words, writing: folders)
         guard answer.isGood else { return .failure(GRPCStatus(.dataLoss, answer.complaint)) }
         guard let json = try? JSONValue(parsing: answer.output), let remains = Remains(json) else {
-            return .failure(GRPCStatus(.dataLoss, "its data cannot be read"))
+            return .failure(GRPCStatus(.dataLoss, "data directory is unreadable"))
         }
         return .success(remains)
     }
@@ -74,7 +74,7 @@ struct DataPlaces: Sendable {
             source = received(backup.sha256)
             do throws(PKIError) {
                 guard try FileDigest.of(source).sha256 == backup.sha256 else {
-                    return "the backup arrived damaged; give the operation up and start again"
+                    return "the backup was corrupted in transfer; run covey op abort and start again"
                 }
             } catch { return "\(error)" }
         }

@@ -57,7 +57,7 @@ struct MakeDataStep: OrderedStep, LongHostStep {
 
     mutating func prove() throws(GRPCStatus) {
         guard try look() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): what was made is not the data of \(founding.identity)")
+            throw GRPCStatus(.internal, "\(host.host.name): the newly created data does not belong to \(founding.identity)")
         }
     }
 }
@@ -76,10 +76,10 @@ struct LeaveDataStep: OrderedStep, HostStep {
         let places = try DataPlaces(order.cluster, host)
         guard !places.isInPlace(founding), !places.isHalfInPlace(founding) else {
             throw GRPCStatus(
-                .failedPrecondition, "the new data is in place on \(host.host.name), which cannot be undone automatically")
+                .failedPrecondition, "the new data is already active on \(host.host.name); this cannot be undone automatically")
         }
         if let backup = founding.backup { unsafe unlink(places.received(backup.sha256)) }
-        return try host.leave(places) ? "what was made is left aside" : "nothing was made yet"
+        return try host.leave(places) ? "the staged data was moved aside" : "no data was staged yet"
     }
 }
 

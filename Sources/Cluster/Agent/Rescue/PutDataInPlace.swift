@@ -28,10 +28,10 @@ struct PutDataInPlaceStep: OrderedStep, HostStep {
         try host.mustBeDown(order.cluster)
         if !places.isHalfInPlace(founding) {
             guard places.isMade(founding) else {
-                throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no data of \(founding.identity) to put in its place")
+                throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")
             }
             guard !KeyFile.exists(places.member) else {
-                throw GRPCStatus(.failedPrecondition, "the old data is still in its place on \(host.host.name)")
+                throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
             }
             try host.move(places.foundedMember, to: places.member)
             host.crashPoint("put-data-in-place/half")
@@ -44,7 +44,7 @@ struct PutDataInPlaceStep: OrderedStep, HostStep {
 
     func prove() throws(GRPCStatus) {
         guard try look() != nil else {
-            throw GRPCStatus(.internal, "\(host.host.name): what is in place is not the data of \(founding.identity)")
+            throw GRPCStatus(.internal, "\(host.host.name): the activated data does not belong to \(founding.identity)")
         }
     }
 }

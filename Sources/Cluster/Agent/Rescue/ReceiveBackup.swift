@@ -26,10 +26,10 @@ struct ReceiveBackupStep: OrderedStep, HostStep {
     mutating func look() throws(GRPCStatus) -> String? {
         let founding = order.wanted().founding
         let places = try DataPlaces(order.cluster, host)
-        guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "no backup is named") }
+        guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
         guard places.isInPlace(founding) || places.isMade(founding) else { return nil }
         received = backup.bytes
-        return "the data was made from it"
+        return "the backup has already been restored"
     }
 
     mutating func act() throws(GRPCStatus) -> String {
@@ -52,7 +52,7 @@ struct ReceiveBackupStep: OrderedStep, HostStep {
         guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(SystemError("open", file))") }
         close(descriptor)
         try host.give(file)
-        return "\(received) of \(backup.bytes) bytes are here"
+        return "\(received) of \(backup.bytes) bytes received"
     }
 
     private static let logBytes: UInt64 = 128 << 20

@@ -94,7 +94,7 @@ final class SystemdBackend: ServiceBackend {
     private func mustBeItsOwn(_ cluster: String) throws(BackendError) {
         guard let unit = foreign.name(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
         throw BackendError(
-            description: "the member is run by \(unit), which runs more than it: it is watched, and changed by whoever set it up")
+            description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
     }
 
     func start(_ cluster: String) throws(BackendError) {

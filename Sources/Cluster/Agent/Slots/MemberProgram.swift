@@ -84,20 +84,21 @@ struct MemberProgram: ClusterPart {
         manifest: ArtifactManifest, signer: String
     ) {
         guard let manifest = ArtifactManifest(bytes) else {
-            throw refused("what is offered", "its manifest is not valid (\(ArtifactManifest.first))")
+            throw refused("the offered binary", "its manifest is not valid (\(ArtifactManifest.first))")
         }
         let inventory = try hosted.claims.declared(header)
         if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
-            throw refused(manifest.slot, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but it has \(manifest.sha256.prefix(12))")
+            throw refused(
+                manifest.slot, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the binary has \(manifest.sha256.prefix(12))")
         }
         if let wanted = inventory.version, wanted != manifest.version {
-            throw refused(manifest.slot, "spec.server.version is \(wanted), but it is \(manifest.version)")
+            throw refused(manifest.slot, "spec.server.version is \(wanted), but the binary is \(manifest.version)")
         }
         guard manifest.engine == inventory.engine.name else {
-            throw refused(manifest.slot, "it is engine \(manifest.engine), the inventory says \(inventory.engine.name)")
+            throw refused(manifest.slot, "the binary is engine \(manifest.engine), but the inventory specifies \(inventory.engine.name)")
         }
         guard manifest.platform == ProgramFacts.platform else {
-            throw refused(manifest.slot, "it is for \(manifest.platform), this host is \(ProgramFacts.platform)")
+            throw refused(manifest.slot, "the binary is for \(manifest.platform), but this host is \(ProgramFacts.platform)")
         }
         let keys = ReleaseKeys(inventory.artifact, folder: folders.releaseKeys)
         do throws(ReleaseKeys.Refusal) {
@@ -109,7 +110,7 @@ struct MemberProgram: ClusterPart {
         if let there = keeper.slots.slot(sha256: sha256) { return there }
         let place = "\(folders.versions)/.incoming-\(sha256)"
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil, let manifest = try? KeyFile.read(place + "/manifest").bytes
-        else { throw GRPCStatus(.failedPrecondition, "no program with SHA-256 \(sha256.prefix(12)) was sent to \(host.name)") }
+        else { throw GRPCStatus(.failedPrecondition, "no binary with SHA-256 \(sha256.prefix(12)) was uploaded to \(host.name)") }
         // Without the file the program is unsigned; a damaged file counts as a wrong signature.
         let signature = (try? KeyFile.read(place + "/manifest.sig").bytes).map { SignatureFile.parse($0) ?? [0] } ?? []
         let (_, signer) = try admit(manifest, signature, header)
@@ -125,17 +126,17 @@ struct MemberProgram: ClusterPart {
         if backend.name == "systemd" {
             var status = stat()
             guard unsafe stat(path, &status) == 0, status.st_uid == 0, status.st_mode & 0o022 == 0 else {
-                throw refused(path, "it does not belong to root, or others can write to it; install the package")
+                throw refused(path, "the binary is not owned by root, or is writable by other users; install the package")
             }
         }
         let slot = try perform { () throws(SlotFailure) in
             try keeper.slots.install(package: path, now: now) { keeper.crashPoint($0) }
         }
         if let wanted = inventory.artifact.sha256, wanted != slot.manifest.sha256 {
-            throw refused(slot.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), the package here has another")
+            throw refused(slot.name, "spec.server.artifact.sha256 is \(wanted.prefix(12)), but the installed package has a different hash")
         }
         if let wanted = inventory.version, wanted != slot.manifest.version {
-            throw refused(slot.name, "spec.server.version is \(wanted), the package here is \(slot.manifest.version)")
+            throw refused(slot.name, "spec.server.version is \(wanted), but the installed package is \(slot.manifest.version)")
         }
         return slot
     }
@@ -147,7 +148,7 @@ struct MemberProgram: ClusterPart {
         let reason = try perform { () throws(PKIError) in
             try ProgramTrial(backend).refusal(keeper.slots.path(slot), configuration: bytes, copiedTo: folders.versions)
         }
-        if let reason { throw refused(slot.name, "it does not start with the existing configuration: \(reason)") }
+        if let reason { throw refused(slot.name, "the binary does not start with the existing configuration: \(reason)") }
     }
 
     /// Called before a start: refuses a program that was changed or was not installed here.
@@ -155,7 +156,8 @@ struct MemberProgram: ClusterPart {
         let target = keeper.linkTarget(folders.program(cluster))
         guard !target.isEmpty else { return }
         guard let name = slotName(target), let slot = keeper.slots.slot(name), keeper.slots.path(slot) == target else {
-            throw GRPCStatus(.failedPrecondition, "\(folders.program(cluster)) on \(host.name) is \(target), which is not a version slot")
+            throw GRPCStatus(
+                .failedPrecondition, "\(folders.program(cluster)) on \(host.name) points to \(target), which is not an installed release")
         }
         try perform { () throws(SlotFailure) in try keeper.slots.check(slot) }
     }

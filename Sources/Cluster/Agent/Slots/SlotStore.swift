@@ -70,9 +70,9 @@ struct SlotStore: Sendable {
             installed: json?["installed"]?.int64 ?? 0)
         var status = stat()
         if unsafe stat(path(slot), &status) != 0 {
-            slot.problem = "its program is gone"
+            slot.problem = "its binary is missing"
         } else if UInt64(status.st_size) != manifest.size {
-            slot.problem = "its program has \(status.st_size) bytes instead of \(manifest.size)"
+            slot.problem = "its binary has \(status.st_size) bytes instead of \(manifest.size)"
         }
         return slot
     }
@@ -81,13 +81,13 @@ struct SlotStore: Sendable {
 
     /// Reads the whole program, because before a start nothing is taken on trust.
     func check(_ slot: Slot) throws(SlotFailure) {
-        guard slot.problem.isEmpty else { throw SlotFailure("slot \(slot.name): \(slot.problem)") }
+        guard slot.problem.isEmpty else { throw SlotFailure("release \(slot.name): \(slot.problem)") }
         let facts: FileDigest.Facts
-        do throws(PKIError) { facts = try FileDigest.of(path(slot)) } catch { throw SlotFailure("slot \(slot.name): \(error)") }
+        do throws(PKIError) { facts = try FileDigest.of(path(slot)) } catch { throw SlotFailure("release \(slot.name): \(error)") }
         guard facts.sha256 == slot.manifest.sha256 else {
             throw SlotFailure(
-                "slot \(slot.name) was changed: its program has SHA-256 \(facts.sha256.prefix(12)), its manifest says "
-                    + "\(slot.manifest.sha256.prefix(12)). Find out who did that; the slot is not used")
+                "release \(slot.name) was modified: its binary has SHA-256 \(facts.sha256.prefix(12)), but its manifest "
+                    + "specifies \(slot.manifest.sha256.prefix(12)). It will not be used; investigate who changed it")
         }
     }
 
@@ -125,12 +125,12 @@ struct SlotStore: Sendable {
         let place = incoming(sha256)
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
             let manifest = (try? KeyFile.read(place + "/manifest").bytes).flatMap({ ArtifactManifest($0) })
-        else { throw SlotFailure("no program with SHA-256 \(sha256.prefix(12)) was offered") }
+        else { throw SlotFailure("no upload of a binary with SHA-256 \(sha256.prefix(12)) was started") }
         let path = place + "/program"
         let there = size(path)
         guard offset == there else { return there }
         guard there + UInt64(bytes.count) <= manifest.size else {
-            throw SlotFailure("more was sent than the \(manifest.size) bytes of the manifest")
+            throw SlotFailure("the upload exceeds the \(manifest.size) bytes specified in the manifest")
         }
         let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
         guard descriptor >= 0 else { throw SlotFailure("\(SystemError("open", path))") }
@@ -151,7 +151,7 @@ struct SlotStore: Sendable {
         let folder = incoming(sha256)
         guard let manifest = (try? KeyFile.read(folder + "/manifest").bytes).flatMap({ ArtifactManifest($0) }),
             manifest.sha256 == sha256
-        else { throw SlotFailure("no program with SHA-256 \(sha256.prefix(12)) was sent") }
+        else { throw SlotFailure("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
         let path = folder + "/program"
         let facts: FileDigest.Facts
         do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw SlotFailure("\(error)") }
@@ -159,15 +159,16 @@ struct SlotStore: Sendable {
             // The upload starts again, because no byte of it can be trusted.
             if facts.size >= manifest.size { unsafe unlink(path) }
             throw SlotFailure(
-                "what was received has \(facts.size) bytes with SHA-256 \(facts.sha256.prefix(12)); the manifest says "
-                    + "\(manifest.size) bytes with \(sha256.prefix(12))")
+                "the uploaded binary has \(facts.size) bytes and SHA-256 \(facts.sha256.prefix(12)); the manifest specifies "
+                    + "\(manifest.size) bytes and \(sha256.prefix(12))")
         }
         reach("slot/checked")
         guard unsafe chmod(path, 0o755) == 0 else { throw SlotFailure("\(SystemError("chmod", path))") }
         let said = ProgramFacts.of(path, trial)
         guard said?.version == manifest.version, said?.engine == manifest.engine else {
             throw SlotFailure(
-                "it does not run here, or is not what its manifest says (\(manifest.engine) \(manifest.version)): it says "
+                "the binary does not run on this host, or does not match its manifest (\(manifest.engine) "
+                    + "\(manifest.version)): it reports "
                     + (said.map { "\($0.engine) \($0.version)" } ?? "nothing"))
         }
         guard unsafe rename(path, "\(folder)/\(manifest.engine)") == 0 else {

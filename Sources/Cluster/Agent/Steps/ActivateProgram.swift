@@ -42,7 +42,7 @@ struct ActivateProgram: HostStep {
                     && (inventory.version ?? slot?.manifest.version) == slot?.manifest.version
                     && (slot?.signer.isEmpty == false || inventory.artifact.sha256 != nil)
             }
-        guard isNamed else { throw host.denied("an agent may not choose the program \"\(request.slot)\"") }
+        guard isNamed else { throw host.denied("an agent may not activate the release \"\(request.slot)\"") }
     }
 
     private var link: String { host.folders.program(order.cluster) }
@@ -56,7 +56,7 @@ struct ActivateProgram: HostStep {
             return Self.package
         }
         guard let slot = host.slots.slot(order.slot) else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no slot \(order.slot)")
+            throw GRPCStatus(.failedPrecondition, "release \(order.slot) is not installed on \(host.host.name)")
         }
         try host.perform { () throws(SlotFailure) in try host.slots.check(slot) }
         target = host.slots.path(slot)
@@ -84,5 +84,5 @@ struct ActivateProgram: HostStep {
         return "\(old) -> \(order.slot)" + (removed.isEmpty ? "" : "; removed \(removed.joined(separator: ", "))")
     }
 
-    private static let package = "the package's program"
+    private static let package = "the packaged binary"
 }

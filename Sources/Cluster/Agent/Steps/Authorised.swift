@@ -38,7 +38,7 @@ extension HostKeeper {
         _ step: Step.Type, _ request: Step.Request, by caller: String
     ) throws(GRPCStatus) -> Authorised<Step.Request> {
         if let complaint = request.complaint { throw GRPCStatus(.invalidArgument, "\(host.name): \(complaint)") }
-        guard let header = request.header else { throw GRPCStatus(.invalidArgument, "a step needs a header") }
+        guard let header = request.header else { throw GRPCStatus(.invalidArgument, "the step request has no header") }
         try checkName(header.cluster)
         let claims = cluster(header.cluster).claims
         let isConducted = !Self.isOperator(caller)

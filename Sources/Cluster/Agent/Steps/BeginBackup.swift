@@ -17,10 +17,10 @@ struct BeginBackup: OrderedStep, HostStep {
 
     func look() throws(GRPCStatus) -> String? {
         guard host.storedInventory(order.cluster)?.backup != nil else {
-            throw GRPCStatus(.failedPrecondition, "the inventory in effect names no target for backups (spec.backup.targets)")
+            throw GRPCStatus(.failedPrecondition, "the active inventory has no backup target (spec.backup.targets)")
         }
         guard host.backupReport(order.cluster)?.isTaking == true else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) does not take the backups of \(order.cluster) now")
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) is not the current backup host of \(order.cluster)")
         }
         return nil
     }
@@ -28,6 +28,6 @@ struct BeginBackup: OrderedStep, HostStep {
     func act() throws(GRPCStatus) -> String {
         let path = host.folders.backups(order.cluster) + "/" + BackupWork.wishName
         try host.perform { () throws(PKIError) in try KeyFile.write([], to: path, mode: 0o644) }
-        return "it begins"
+        return "backup requested"
     }
 }

@@ -22,7 +22,7 @@ struct ChangeEngineOfData: OrderedStep, LongHostStep {
 
     func look() throws(GRPCStatus) -> String? {
         let places = try DataPlaces(order.cluster, host)
-        return places.engine == engine && !places.isHalfChanged ? "the data is \(engine)'s" : nil
+        return places.engine == engine && !places.isHalfChanged ? "the data is in \(engine) format" : nil
     }
 
     func begin() throws(GRPCStatus) -> Plan {
@@ -31,7 +31,7 @@ struct ChangeEngineOfData: OrderedStep, LongHostStep {
         guard !places.engine.isEmpty || places.isHalfChanged else {
             throw GRPCStatus(
                 .failedPrecondition,
-                "there is no data in \(host.shown(places.data)) on \(host.host.name); have it fetch everything from the others: "
+                "there is no data in \(host.shown(places.data)) on \(host.host.name); to resync from the other members: "
                     + "covey member rebuild \(host.host.name)")
         }
         try host.cluster(order.cluster).foreignUnit.takeData()
@@ -45,11 +45,11 @@ struct ChangeEngineOfData: OrderedStep, LongHostStep {
 
     func finish(_ product: Bool) throws(GRPCStatus) -> String {
         let (places, former) = (try DataPlaces(order.cluster, host), engine == "covey" ? "etcd" : "covey")
-        return "the data is \(engine)'s; the old data is kept in \(host.shown(places.data))/member.\(former)"
+        return "the data is in \(engine) format; the old data is kept in \(host.shown(places.data))/member.\(former)"
     }
 
     func prove() throws(GRPCStatus) {
         guard try look() == nil else { return }
-        throw GRPCStatus(.internal, "\(host.host.name): the data is still not that of \(engine)")
+        throw GRPCStatus(.internal, "\(host.host.name): the data is still not in \(engine) format")
     }
 }

@@ -37,7 +37,7 @@ struct ControlServer: HostStep {
         guard order.isConducted, order.verbs.contains(.restart) else { return nil }
         let unit = try state()
         let isNeeded = hosted.server.needsRestart(unit, try hosted.files.wantedFiles()) || hosted.program.needsOtherProgram(unit)
-        return isNeeded ? nil : "it runs with the settings on disk"
+        return isNeeded ? nil : "already running with the current settings"
     }
 
     func act() throws(GRPCStatus) -> String {
@@ -69,7 +69,7 @@ struct ControlServer: HostStep {
             let text = order.reason.isEmpty ? "no reason given" : order.reason
             try host.perform { () throws(PKIError) in try KeyFile.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
         case .resume: unsafe unlink(pauseFile)
-        default: throw GRPCStatus(.invalidArgument, "there is no such verb: \(verb.rawValue)")
+        default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")
         }
     }
 

@@ -22,7 +22,7 @@ struct InstallProgram: HostStep {
     static func check(
         _ request: AgentPB.InstallSlotRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
     ) throws(GRPCStatus) {
-        guard request.sha256.isEmpty else { throw host.denied("programs come from operators, not from agents") }
+        guard request.sha256.isEmpty else { throw host.denied("only operators may upload binaries") }
     }
 
     mutating func act() throws(GRPCStatus) -> String {
@@ -33,7 +33,7 @@ struct InstallProgram: HostStep {
         try program.checkConfiguration(found)
         isChanged = !before.contains(found.name)
         slot = found.name
-        let by = found.signer.isEmpty ? "UNSIGNED" : found.origin == "package" ? "of the package" : "signed by \(found.signer)"
+        let by = found.signer.isEmpty ? "UNSIGNED" : found.origin == "package" ? "from the package" : "signed by \(found.signer)"
         return "\(found.name), \(by), SHA-256 \(found.manifest.sha256)"
     }
 

@@ -19,6 +19,6 @@ struct KeepSealedAuthorities: OrderedStep, HostStep {
         let path = host.folders.sealedAuthorities(order.cluster)
         // Nobody on this host can open it.
         try host.perform { () throws(PKIError) in try KeyFile.write(wanted.sealed, to: path, mode: 0o644) }
-        return "\(wanted.sealed.count) bytes, sealed"
+        return "\(wanted.sealed.count) bytes, encrypted"
     }
 }

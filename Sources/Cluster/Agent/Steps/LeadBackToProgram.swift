@@ -21,22 +21,22 @@ struct LeadBackToProgram: OrderedStep, HostStep {
 
     func look() -> String? {
         guard former == wanted?.name ?? "" else { return nil }
-        return former.isEmpty ? "there is no program to go back to" : "covey rollback returns to \(former)"
+        return former.isEmpty ? "no rollback target" : "rollback target is \(former)"
     }
 
     func act() throws(GRPCStatus) -> String {
         if let wanted {
             try host.pointLink(link, to: host.slots.path(wanted))
-            return "covey rollback returns to \(wanted.name)"
+            return "rollback target is \(wanted.name)"
         }
         let given = former
         unsafe unlink(link)
         Folder.sync(of: link)
-        return "covey rollback no longer returns to \(given)"
+        return "rollback target \(given) removed"
     }
 
     func prove() throws(GRPCStatus) {
         guard former != wanted?.name ?? "" else { return }
-        throw GRPCStatus(.failedPrecondition, "covey rollback still returns to \(former) on \(host.host.name)")
+        throw GRPCStatus(.failedPrecondition, "the rollback target on \(host.host.name) is still \(former)")
     }
 }

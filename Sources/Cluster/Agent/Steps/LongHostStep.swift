@@ -49,7 +49,7 @@ private final class OpenStep<Step: LongHostStep>: @unchecked Sendable {
         step = Step(order, host)
         guard hosted.longSteps.insert(name).inserted else {
             // A caller who lost the connection may ask again until the step is done.
-            throw GRPCStatus(.unavailable, "\(host.host.name): \(name) is already under way")
+            throw GRPCStatus(.unavailable, "\(host.host.name): \(name) is already in progress")
         }
         do throws(GRPCStatus) {
             try hosted.steps.began(header, name)

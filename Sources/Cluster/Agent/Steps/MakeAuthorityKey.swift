@@ -10,7 +10,7 @@ extension AgentPB.AuthorityRequest: StepRequest {
 }
 
 extension HeldAuthority {
-    static func unknown(_ name: String) -> String { "there is no authority for \"\(name)\"" }
+    static func unknown(_ name: String) -> String { "unknown CA role \"\(name)\"" }
 }
 
 struct MakeAuthorityKey: HostStep {
@@ -31,7 +31,7 @@ struct MakeAuthorityKey: HostStep {
             try KeyFile.write(key.pem, to: "\(folder)/\(order.role).key.pending", mode: 0o600)
             return AgentPB.SigningRequestFile(name: order.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
         }
-        return "made the key of an issuing authority for \(order.role)s"
+        return "generated a key for the intermediate \(order.role) CA"
     }
 
     func answer(isChanged: Bool, evidence: String) -> AgentPB.SigningRequestFile { request }

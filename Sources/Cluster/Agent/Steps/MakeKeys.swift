@@ -13,7 +13,7 @@ extension AgentPB.RequestCertificatesRequest: StepRequest {
 
     var complaint: String? {
         if isOfAgent { return nil }
-        return names.first { LeafKind(rawValue: $0) == nil }.map { "there are no certificates of kind \"\($0)\"" }
+        return names.first { LeafKind(rawValue: $0) == nil }.map { "unknown certificate kind \"\($0)\"" }
     }
 }
 
@@ -30,7 +30,7 @@ struct MakeKeys: HostStep {
     mutating func act() throws(GRPCStatus) -> String {
         if order.request.isOfAgent {
             requests.append(try host.identity.begin())
-            return "made a key for the agent's identity"
+            return "generated a key for the agent certificate"
         }
         let hosted = host.cluster(order.cluster)
         let folder = host.folders.nextTLS(order.cluster)
@@ -48,7 +48,7 @@ struct MakeKeys: HostStep {
         }
         let made = requests.map(\.name).joined(separator: ", ")
         let taken = given.map(\.rawValue).joined(separator: ", ")
-        return (made.isEmpty ? "" : "made \(made)") + (taken.isEmpty ? "" : " took \(taken), made elsewhere")
+        return (made.isEmpty ? "" : "generated \(made)") + (taken.isEmpty ? "" : " imported externally issued \(taken)")
     }
 
     func answer(isChanged: Bool, evidence: String) -> AgentPB.RequestCertificatesResponse { .init(requests: requests) }

@@ -34,7 +34,7 @@ struct ObtainCertificates: LongHostStep {
         guard inventory.hosts.contains(where: { $0.name == host.host.name }) else {
             throw host.denied("this host is not in the inventory file")
         }
-        if !order.isForced && all.allSatisfy({ $0.problem == nil && $0.age == .fresh }) { return "there already" }
+        if !order.isForced && all.allSatisfy({ $0.problem == nil && $0.age == .fresh }) { return "already present" }
         let names = all.flatMap(\.holders)
         renewal = RenewalOrder(
             cluster: order.cluster, kinds: all.map(\.kind), holders: inventory.hosts.filter { names.contains($0.name) },
@@ -52,7 +52,7 @@ struct ObtainCertificates: LongHostStep {
 
     static func work(_ plan: Plan) async throws(GRPCStatus) -> AgentPB.IssueCertificatesResponse {
         do throws(HolderCalls.Failure) { return try await plan.holders.ask(plan.order, plan.requests) } catch {
-            throw GRPCStatus(.unavailable, "\(plan.holders.host): no certificates: \(error)")
+            throw GRPCStatus(.unavailable, "\(plan.holders.host): cannot obtain certificates: \(error)")
         }
     }
 
@@ -66,7 +66,7 @@ struct ObtainCertificates: LongHostStep {
     }
 
     private func planned() throws(GRPCStatus) -> RenewalOrder {
-        guard let renewal else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): nothing was begun") }
+        guard let renewal else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): no certificate renewal is in progress") }
         return renewal
     }
 }

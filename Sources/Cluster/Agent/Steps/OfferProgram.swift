@@ -23,14 +23,14 @@ struct OfferProgram: HostStep {
         admitted = found
         guard let there = host.slots.slot(sha256: found.manifest.sha256), there.problem.isEmpty else { return nil }
         answer.slot = there.name
-        return "slot \(there.name) exists already"
+        return "release \(there.name) is already installed"
     }
 
     mutating func act() throws(GRPCStatus) -> String {
-        guard let (manifest, signer) = admitted else { throw GRPCStatus(.failedPrecondition, "nothing was offered") }
+        guard let (manifest, signer) = admitted else { throw GRPCStatus(.failedPrecondition, "no binary was offered") }
         answer.received = try host.perform { () throws(SlotFailure) in try host.slots.begin(manifest, order.signature) }
         let by = signer.isEmpty ? "UNSIGNED, allowed by the inventory" : "signed by \(signer)"
-        return "\(manifest.slot), \(by), \(answer.received) of \(manifest.size) bytes are here"
+        return "\(manifest.slot), \(by), \(answer.received) of \(manifest.size) bytes received"
     }
 
     func answer(isChanged: Bool, evidence: String) -> AgentPB.OfferArtifactResponse { answer }

@@ -6,12 +6,12 @@ import Primitives
 import Protobuf
 
 extension Ordered: StepRequest {
-    var complaint: String? { wanted == nil ? "this version does not know such an order \"\(Order.name)\"" : nil }
+    var complaint: String? { wanted == nil ? "this agent version cannot decode the command \"\(Order.name)\"" : nil }
 }
 
 extension Authorised {
     func wanted<Order>() -> Order where Request == Ordered<Order> {
-        guard let wanted = request.wanted else { unreachable("the check lets no other through") }
+        guard let wanted = request.wanted else { unreachable("authorization rejects commands that cannot be decoded") }
         return wanted
     }
 }

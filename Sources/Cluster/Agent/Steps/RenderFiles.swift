@@ -26,13 +26,15 @@ struct RenderFiles: HostStep {
     static func check(
         _ request: AgentPB.RenderRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
     ) throws(GRPCStatus) {
-        guard file.isSame(as: request.inventory) else { throw host.denied("the inventory file here is another one") }
+        guard file.isSame(as: request.inventory) else {
+            throw host.denied("this host's inventory file differs from the one in the request")
+        }
     }
 
     mutating func act() throws(GRPCStatus) -> String {
         let (inventory, me) = try wanted()
         guard let ledger = try hosted.records.ledger() else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no ledger of \(order.cluster)")
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no membership ledger for \(order.cluster)")
         }
         try checkEngine(inventory)
         try hosted.foreignUnit.change(to: isMember(ledger) ? inventory.foreignUnit(of: me.name) : nil)
@@ -64,7 +66,7 @@ struct RenderFiles: HostStep {
         }
         guard inventory.name == order.cluster, order.host == host.host.name,
             let me = inventory.hosts.first(where: { $0.name == host.host.name })
-        else { throw GRPCStatus(.failedPrecondition, "this is \(host.host.name), which is not in the inventory") }
+        else { throw GRPCStatus(.failedPrecondition, "this host (\(host.host.name)) is not in the inventory") }
         return (inventory, me)
     }
 
@@ -77,7 +79,7 @@ struct RenderFiles: HostStep {
         guard made.isEmpty || made == inventory.engine.name else {
             throw GRPCStatus(
                 .failedPrecondition,
-                "the data on \(host.host.name) was made by engine \(made); \(inventory.engine.name) cannot be started on it")
+                "the data on \(host.host.name) was written by engine \(made); \(inventory.engine.name) cannot be started on it")
         }
     }
 

@@ -25,12 +25,12 @@ struct RevokeCertificates: HostStep {
     func look() throws(GRPCStatus) -> String? {
         guard order.certificates.allSatisfy(\.isSound) else {
             throw GRPCStatus(
-                .invalidArgument, "\(host.host.name): a certificate to be revoked has an authority, a serial and an owner")
+                .invalidArgument, "\(host.host.name): each certificate to revoke needs a CA, a serial number and an owner")
         }
         guard new.isEmpty else { return nil }
         // The files may be missing, whatever the book contains.
         try host.cluster(order.cluster).revocations.write()
-        return "known already"
+        return "already revoked"
     }
 
     func act() throws(GRPCStatus) -> String {

@@ -25,7 +25,7 @@ struct SetDataAside: HostStep {
         guard state.active == "inactive" || state.active == "failed" else {
             throw GRPCStatus(
                 .failedPrecondition,
-                "the server on \(host.host.name) is \(state.active); stop it before its data is set aside")
+                "the server on \(host.host.name) is \(state.active); stop it before its data is quarantined")
         }
         let inventory = host.storedInventory(order.cluster)
         let isThere =
@@ -39,7 +39,7 @@ struct SetDataAside: HostStep {
         let inventory = host.storedInventory(cluster)
         let data = folders.data(cluster, inventory)
         let label = order.label.isEmpty ? "data" : order.label
-        guard isPlainName(label) else { throw GRPCStatus(.invalidArgument, "\"\(label)\" is not a valid name for a folder") }
+        guard isPlainName(label) else { throw GRPCStatus(.invalidArgument, "\"\(label)\" is not a valid directory name") }
         let parent = data.lastIndex(of: "/").map { String(data[..<$0]) } ?? data
         func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }
         let place = try move(

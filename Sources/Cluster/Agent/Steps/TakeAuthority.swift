@@ -24,19 +24,19 @@ struct TakeAuthority: HostStep {
 
     func look() -> String? {
         let isHeld = KeyFile.exists(path + ".key") || KeyFile.exists(path + ".crt")
-        return order.pem.isEmpty && !isHeld ? "holds none" : nil
+        return order.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
     }
 
     func act() throws(GRPCStatus) -> String {
         let path = path
         if order.pem.isEmpty {
             for end in [".key", ".crt", ".key.pending", ".bundle"] { unsafe unlink(path + end) }
-            return "holds no authority for \(order.role)s any more"
+            return "removed the intermediate \(order.role) CA"
         }
         let serial = try host.perform { () throws(PKIError) in
             let certificate = try Certificate.chain(pem: order.pem, source: order.role)[0]
             guard certificate.isAuthority, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
-                throw PKIError.mismatch(certificate: certificate.subject, key: "the key made on \(host.host.name)")
+                throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
             }
             try KeyFile.write(order.pem, to: path + ".crt", mode: 0o600)
             if !order.bundle.isEmpty { try KeyFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
@@ -44,6 +44,6 @@ struct TakeAuthority: HostStep {
         }
         try host.check(unsafe rename(path + ".key.pending", path + ".key"), "rename", path + ".key.pending")
         Folder.sync(of: path)
-        return "holds an authority for \(order.role)s, serial \(serial)"
+        return "installed the intermediate \(order.role) CA, serial \(serial)"
     }
 }

@@ -21,13 +21,13 @@ struct TakeCertificates: HostStep {
     init(_ order: Authorised<AgentPB.InstallCertificatesRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
 
     func act() throws(GRPCStatus) -> String {
-        if let own = order.request.ofAgent { return "serial \(try host.identity.take(own.pem)) on the wire" }
+        if let own = order.request.ofAgent { return "now serving serial \(try host.identity.take(own.pem))" }
         let hosted = host.cluster(order.cluster)
         let next = host.folders.nextTLS(order.cluster)
         let given = try hosted.claims.givenKinds(order.header)
         let first = order.certificates.first?.name ?? given.first?.rawValue
         guard KeyFile.exists(next), let first else {
-            throw GRPCStatus(.failedPrecondition, "no keys were made for these certificates")
+            throw GRPCStatus(.failedPrecondition, "no keys were generated for these certificates")
         }
         try host.perform { () throws(PKIError) in try write(to: next, without: given) }
         try hosted.generations.giveAll(next)
@@ -50,10 +50,10 @@ struct TakeCertificates: HostStep {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
             let key = try PrivateKey.load("\(next)/\(file.name).key")
             guard chain[0].belongs(to: key) else {
-                throw PKIError.mismatch(certificate: file.name, key: "the key made on \(host.host.name)")
+                throw PKIError.mismatch(certificate: file.name, key: "the key generated on \(host.host.name)")
             }
             guard chain[0].notBefore <= host.now else {
-                throw PKIError.library(what: file.name, reason: "is not valid yet; compare the clocks")
+                throw PKIError.library(what: file.name, reason: "is not valid yet; check for clock skew")
             }
             try KeyFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }

@@ -30,7 +30,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
         let pem = pem
         authorities = try host.perform { () throws(PKIError) in try Certificate.chain(pem: pem, source: "the bundle") }
         guard authorities.allSatisfy(\.isAuthority) else {
-            throw GRPCStatus(.invalidArgument, "the bundle has a certificate that is not an authority's")
+            throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
         }
         try refuseOwnEnd()
         guard host.trustFile(wanted.role, order.cluster).map({ (try? KeyFile.read($0).bytes) == pem }) == true, try unproven() == nil
@@ -65,7 +65,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
     func prove() throws(GRPCStatus) {
         guard let failure = try unproven() else { return host.cluster(order.cluster).generations.removeOld() }
         try wayBack?()
-        throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(failure); the old bundle is back")
+        throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(failure); the previous CA bundle was restored")
     }
 
     private var names: String { "trusts " + authorities.map(\.commonName).joined(separator: ", ") }
@@ -77,7 +77,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
                 let chain = try Certificate.load(host.folders.certificate), key = try PrivateKey.load(host.folders.key)
                 let problem = AgentIdentity.problem(chain, key, trusted: authorities, host.host, now: host.now)
                 if let problem {
-                    throw PKIError.library(what: "the identity of this agent", reason: "\(problem) under the new authorities")
+                    throw PKIError.library(what: "the agent certificate", reason: "\(problem) under the new CA bundle")
                 }
             }
         }
@@ -88,7 +88,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
             for kind in LeafKind.allCases where kind.authority == role {
                 let chain = try Certificate.load("\(host.folders.tls(cluster))/\(kind.rawValue).crt")
                 if let problem = kind.problem(chain, nil, trusted: authorities, me, inventory, now: host.now) {
-                    throw PKIError.library(what: "its certificate \(kind.rawValue)", reason: "\(problem) under the new authorities")
+                    throw PKIError.library(what: "this host's \(kind.rawValue) certificate", reason: "\(problem) under the new CA bundle")
                 }
             }
         }
@@ -100,7 +100,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
         if wanted.role != .agent, host.storedInventory(order.cluster)?.installedProgram != nil { return nil }
         guard let taken = try host.taken(wanted.role, order.cluster) else { return nil }
         return taken == Set(authorities.map(\.commonName))
-            ? nil : "its port accepts certificates of \(taken.sorted().joined(separator: " and "))"
+            ? nil : "the port accepts certificates issued by \(taken.sorted().joined(separator: " and "))"
     }
 }
 

@@ -27,11 +27,11 @@ struct WriteLedger: HostStep {
     static func check(
         _ request: AgentPB.WriteLedgerRequest, conductedBy file: HostInventory.Content, _ host: HostKeeper
     ) throws(GRPCStatus) {
-        guard let wanted = Ledger(text: request.ledger) else { throw host.denied("an agent may not set a ledger aside") }
+        guard let wanted = Ledger(text: request.ledger) else { throw host.denied("an agent may not discard a membership ledger") }
         let records = host.cluster(file.inventory.name).records
         let current = try records.ledger()
         guard current != nil || !records.hadLedger() else {
-            throw host.denied("a cluster of this name was here before; an operator has to make the next one")
+            throw host.denied("a cluster with this name existed here before; only an operator can create a new one")
         }
         let known = current?.members ?? []
         for member in known where member.wasStarted && !wanted.members.contains(where: { $0.peerURL == member.peerURL }) {
@@ -47,7 +47,7 @@ struct WriteLedger: HostStep {
 
     func look() throws(GRPCStatus) -> String? {
         let current = try hosted.records.ledger()
-        guard let wanted = try wanted() else { return KeyFile.exists(host.folders.ledger(order.cluster)) ? nil : "there is none" }
+        guard let wanted = try wanted() else { return KeyFile.exists(host.folders.ledger(order.cluster)) ? nil : "no ledger to discard" }
         if let current, current != wanted { try check(wanted, after: current) }
         // An earlier attempt may have been interrupted between the ledger and its server.
         guard current == wanted else { return nil }
@@ -59,7 +59,7 @@ struct WriteLedger: HostStep {
         if try hosted.records.ledger() != wanted { try hosted.records.keep(wanted) }
         guard try runsInVain(wanted) else { return word(wanted) }
         try host.perform { () throws(BackendError) in try hosted.server.standDown() }
-        return word(wanted) + ", not a member: its server is stopped and masked"
+        return word(wanted) + ", not a member: its server was stopped and masked"
     }
 
     private func word(_ ledger: Ledger) -> String { "\(ledger.state.rawValue), generation \(ledger.generation)" }
@@ -68,21 +68,22 @@ struct WriteLedger: HostStep {
     private func wanted() throws(GRPCStatus) -> Ledger? {
         if order.ledger.isEmpty { return nil }
         guard let json = try? JSONValue(parsing: order.ledger), let wanted = Ledger(json), wanted.cluster == order.cluster else {
-            throw GRPCStatus(.invalidArgument, "what was sent is not a ledger of \(order.cluster)")
+            throw GRPCStatus(.invalidArgument, "the request does not contain a valid ledger for \(order.cluster)")
         }
         return wanted
     }
 
     private func check(_ wanted: Ledger, after current: Ledger) throws(GRPCStatus) {
         guard current.token == wanted.token else {
-            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has the ledger of another cluster of this name")
+            throw GRPCStatus(.failedPrecondition, "\(host.host.name) has the ledger of a different cluster with the same name")
         }
         guard current.generation <= wanted.generation else {
             throw GRPCStatus(
-                .failedPrecondition, "\(host.host.name) knows generation \(current.generation), newer than \(wanted.generation)")
+                .failedPrecondition,
+                "\(host.host.name) has ledger generation \(current.generation), which is newer than \(wanted.generation)")
         }
         guard current.state == .pending || wanted.state == .active else {
-            throw GRPCStatus(.failedPrecondition, "an existing cluster is never created again")
+            throw GRPCStatus(.failedPrecondition, "an existing cluster cannot be bootstrapped again")
         }
     }
 
@@ -93,7 +94,7 @@ struct WriteLedger: HostStep {
         let aside = HostKeeper.freePath(host.now) { "\(path).void-\($0)" }
         try host.check(unsafe rename(path, aside), "rename", path)
         Folder.sync(of: path)
-        return "set aside as \(aside)"
+        return "archived as \(aside)"
     }
 
     /// The incarnation was replaced while the host was away, so its server must not be started again with its data.

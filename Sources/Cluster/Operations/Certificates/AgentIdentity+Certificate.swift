@@ -18,12 +18,12 @@ extension AgentIdentity {
         _ chain: [Certificate], _ key: PrivateKey?, trusted: [Certificate], _ host: HostRecord, now: Int64
     ) -> String? {
         guard let leaf = chain.first else { return "cannot be read" }
-        guard let key else { return "has no key here" }
-        if !leaf.belongs(to: key) { return "it has a different key" }
+        guard let key else { return "has no private key on this host" }
+        if !leaf.belongs(to: key) { return "does not match its private key" }
         if leaf.notAfter <= now { return "has expired" }
-        if leaf.notBefore > now { return "is not valid yet; compare the clocks" }
-        if leaf.commonName != commonName(host.name) { return "is of \(leaf.commonName)" }
-        if !leaf.isValid(forHost: host.address) { return "lacks \(host.address)" }
+        if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
+        if leaf.commonName != commonName(host.name) { return "was issued to \(leaf.commonName)" }
+        if !leaf.isValid(forHost: host.address) { return "is not valid for \(host.address)" }
         return CertificateChain.problem(chain, trusted: trusted, usages: [.server, .client], at: now)
     }
 }

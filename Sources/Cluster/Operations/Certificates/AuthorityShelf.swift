@@ -90,7 +90,7 @@ package struct AuthorityShelf: Sendable {
     /// From now on the next authority issues certificates. `isBridged`: false when the old key may have been stolen. `operators`:
     /// the serial numbers of the operators' certificates that the old authority issued.
     package mutating func takeOver(isBridged: Bool, operators: [String], now: Int64) throws(PKIError) {
-        guard let next else { throw .library(what: path(".next", "crt"), reason: "does not exist: no new authority was made") }
+        guard let next else { throw .library(what: path(".next", "crt"), reason: "does not exist: no new CA was created") }
         let old = try CertificateAuthority(certificate: current, key: try PrivateKey.load(path("", "key"), mustBePrivate: true))
         if isBridged && role != .peer {
             var profile = CertificateProfile(

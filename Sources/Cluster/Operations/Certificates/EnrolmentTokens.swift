@@ -26,13 +26,13 @@ package struct EnrolmentTokens: Sendable {
         case records(String)
 
         package var description: String {
-            let again = "make another on the operator's machine: covey enroll --token HOST"
+            let again = "create a new one on the operator's machine: covey enroll --token HOST"
             return switch self {
-            case .notValid: "the token is not valid: compare it with the line that was printed, or \(again)"
-            case .used: "the token has been used; each is good for one host, once: \(again)"
+            case .notValid: "the token is not valid: compare it with the printed command, or \(again)"
+            case .used: "the token has been used already (tokens are single-use); \(again)"
             case .expired(let seconds): "the token expired \(CertificateNews.span(seconds)) ago: \(again)"
             case .otherHost(let asked, let meant): "the token is for \(meant), not for \(asked)"
-            case .records(let reason): "tokens cannot be looked up: \(reason)"
+            case .records(let reason): "cannot read the enrollment tokens: \(reason)"
             }
         }
     }

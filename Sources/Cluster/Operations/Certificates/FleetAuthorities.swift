@@ -104,22 +104,22 @@ package struct FleetAuthorities {
             guard first.secondsLeft(now: now) > 0 else {
                 let remedy =
                     role == "agent"
-                    ? "; move it and its key away, type `covey agent release` on every host, and covey enroll HOST --release TOKEN" : ""
-                throw .library(what: certificate, reason: "the authority has expired\(remedy)")
+                    ? "; move it and its key aside, run `covey agent release` on every host, then covey enroll HOST --release TOKEN" : ""
+                throw .library(what: certificate, reason: "the CA has expired\(remedy)")
             }
             return try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         }
         guard let made else {
             throw .library(
                 what: certificate,
-                reason: "is not there. The first `covey enroll` makes the authorities, and they stay on that machine; to work on the "
-                    + "cluster from this one: covey operator request")
+                reason: "does not exist. The CAs are on the machine where `covey enroll` was first run; to manage the cluster from "
+                    + "this machine: covey operator request")
         }
         let authority = try CertificateAuthority.create(
             name: "\(inventory.name) \(role) CA", organizations: [inventory.name], now: now, validitySeconds: seconds)
         try KeyFile.write(authority.key.pem, to: key, mode: 0o600)
         try KeyFile.write(authority.certificate.pem, to: certificate, mode: 0o644)
-        made("made the authority for \(role)s in \(folder.pki)")
+        made("created the \(role) CA in \(folder.pki)")
         return authority
     }
 
@@ -128,8 +128,8 @@ package struct FleetAuthorities {
         [certificate, key].first { !KeyFile.exists($0) }.map {
             .library(
                 what: $0,
-                reason: "is not there, and the other half of this authority is. Nothing was changed. Put the file back from a copy of this "
-                    + "folder, or all of them from a backup: covey ca import")
+                reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
+                    + "from a copy of this directory, or restore all CAs from a backup: covey ca import")
         }
     }
 
@@ -161,7 +161,7 @@ package struct FleetAuthorities {
             try note(leaf, file == "client" ? .client : .agent, OperatorGrant.owner("root"))
             try KeyFile.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
             try KeyFile.write(leaf.pem, to: path, mode: 0o644)
-            events.append("made the operator's certificate for \(file)s")
+            events.append("issued the operator's \(file) certificate")
         }
     }
 
@@ -171,10 +171,10 @@ package struct FleetAuthorities {
     package func issue(_ kind: String, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
         let request = try SigningRequest(pem: pem)
         guard request.commonName == host.name else {
-            throw .malformedRequest(reason: "it is for \"\(request.commonName)\", not for \(host.name)")
+            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
         }
         guard let kind = LeafKind(rawValue: kind) else {
-            throw .malformedRequest(reason: "there are no certificates of kind \(kind)")
+            throw .malformedRequest(reason: "unknown certificate kind \(kind)")
         }
         guard let root = issuing[kind.authority] else { throw isElsewhere(HeldAuthority(kind.authority)) }
         let leaf = try root.issue(kind.profile(host, inventory, now: now), for: request)
@@ -212,12 +212,12 @@ package struct FleetAuthorities {
 
     /// Callers have checked that it is there.
     package func root(_ role: AuthorityRole) -> CertificateAuthority {
-        guard let own = issuing[role] else { unreachable("certificates for \(role.rawValue)s are made elsewhere") }
+        guard let own = issuing[role] else { unreachable("\(role.rawValue) certificates are issued externally") }
         return own
     }
 
     private func isElsewhere(_ role: HeldAuthority) -> PKIError {
-        .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode leaves or none, so Covey does not have such an authority's key")
+        .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode leaves or none, so Covey does not have this CA's key")
     }
 
     /// Certifies a host that will issue certificates in the name of the root. It may only issue leaves, and only as long as the
@@ -225,13 +225,13 @@ package struct FleetAuthorities {
     package func issueAuthority(_ role: HeldAuthority, _ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
         let request = try SigningRequest(pem: pem)
         guard request.commonName == host.name else {
-            throw .malformedRequest(reason: "it is for \"\(request.commonName)\", not for \(host.name)")
+            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for \(host.name)")
         }
         guard let root = own(role) else { throw isElsewhere(role) }
         guard root.certificate.pathLength != 0 else {
             throw .library(
                 what: root.certificate.subject,
-                reason: "allows no authority below it (pathlen 0), so no host can hold one; leave the holders out")
+                reason: "does not allow intermediate CAs (pathlen 0); remove the hosts that hold one from the inventory")
         }
         // The name tells which authority it is, because one may replace another.
         let isOwn = AuthorityRole(rawValue: role.rawValue)?.settings(inventory).files == nil
@@ -248,7 +248,7 @@ package struct FleetAuthorities {
     package func issueAgent(_ host: Inventory.Host, _ pem: [UInt8]) throws(PKIError) -> Certificate {
         let request = try SigningRequest(pem: pem)
         guard request.commonName == AgentIdentity.commonName(host.name) else {
-            throw .malformedRequest(reason: "it is for \"\(request.commonName)\", not for the agent of \(host.name)")
+            throw .malformedRequest(reason: "the CSR is for \"\(request.commonName)\", not for the agent on \(host.name)")
         }
         let leaf = try agents.issue(AgentIdentity.profile(host, inventory.name, now: now), for: request)
         try note(leaf, .agent, host.name)

@@ -14,9 +14,9 @@ package struct GivenAuthority {
         bundle = try KeyFile.read(files.certificate).bytes
         let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
         guard certificate.isAuthority else {
-            throw .library(what: files.certificate, reason: "is not the certificate of an authority, so it cannot issue others")
+            throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")
         }
-        guard certificate.notAfter > now else { throw .library(what: files.certificate, reason: "the authority has expired") }
+        guard certificate.notAfter > now else { throw .library(what: files.certificate, reason: "the CA has expired") }
         authority = try CertificateAuthority(
             certificate: certificate, key: try PrivateKey.load(files.key, mustBePrivate: true))
     }

@@ -40,14 +40,14 @@ package struct GivenLeaf {
             key = try KeyFile.read(path + ".key").bytes
         } catch {
             var text = "\(error)"
-            if case .file = error { text += "; \(setting) has mode leaves: somebody else puts it there" }
+            if case .file = error { text += "; \(setting) has mode leaves, so you must provide this file" }
             throw Refusal(description: text)
         }
         guard let problem = kind.problem(chain, own, trusted: trusted, host, inventory, now: now) else { return }
         let names = kind.names(host, inventory)
         throw Refusal(
-            description: "\(path).crt \(problem); have it made for \(names.isEmpty ? "a client" : names.joined(separator: ", ")) ("
-                + kind.usages.map(\.rawValue).joined(separator: ", ") + "), by an authority of \(folder)/\(kind.authority.bundle)")
+            description: "\(path).crt \(problem); have it reissued for \(names.isEmpty ? "a client" : names.joined(separator: ", ")) ("
+                + kind.usages.map(\.rawValue).joined(separator: ", ") + "), by a CA in \(folder)/\(kind.authority.bundle)")
     }
 
     /// Whether these files differ from the ones in use.
@@ -83,7 +83,9 @@ package struct GivenClient {
         let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
         guard chain[0].belongs(to: key) else { throw .mismatch(certificate: path + ".crt", key: path + ".key") }
         if let problem = CertificateChain.problem(chain, trusted: trusted, usages: [.client], at: now) {
-            throw .library(what: path + ".crt", reason: "\(problem); spec.tls.clientCA has mode leaves: have another made for the operator")
+            throw .library(
+                what: path + ".crt",
+                reason: "\(problem); spec.tls.clientCA has mode leaves, so obtain a new operator certificate from your CA")
         }
         try KeyFile.makeFolder(place)
         try KeyFile.write(bundle, to: place + "/ca.crt", mode: 0o644)

@@ -47,11 +47,11 @@ package enum LeafKind: String, Sendable, CaseIterable {
         _ chain: [Certificate], _ key: PrivateKey?, trusted: [Certificate], _ host: Inventory.Host,
         _ inventory: Inventory, now: Int64
     ) -> String? {
-        guard let leaf = chain.first else { return "there is none" }
-        if let key, !leaf.belongs(to: key) { return "it has a different key" }
+        guard let leaf = chain.first else { return "is missing" }
+        if let key, !leaf.belongs(to: key) { return "does not match its private key" }
         if leaf.notAfter <= now { return "has expired" }
-        if leaf.notBefore > now { return "is not valid yet; compare the clocks" }
-        if let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) { return "lacks \(missing)" }
+        if leaf.notBefore > now { return "is not valid yet; check for clock skew" }
+        if let missing = names(host, inventory).first(where: { !leaf.isValid(forHost: $0) }) { return "is not valid for \(missing)" }
         return CertificateChain.problem(chain, trusted: trusted, usages: usages, at: now)
     }
 }

@@ -21,8 +21,8 @@ package struct Pointless: Sendable {
 
     func complaint(_ values: OptionValues) -> String? {
         for option in options where values.isSet(option) {
-            if let needs, !values.isSet(needs) { return "--\(option) does nothing without --\(needs)" }
-            if let not, values.isSet(not) { return "--\(option) does nothing with --\(not)" }
+            if let needs, !values.isSet(needs) { return "--\(option) has no effect without --\(needs)" }
+            if let not, values.isSet(not) { return "--\(option) has no effect with --\(not)" }
         }
         return nil
     }
@@ -31,12 +31,12 @@ package struct Pointless: Sendable {
     static func always(_ command: ParsedCommand) -> String? {
         let values = command.values
         if values.option("override") != nil, values.isSet("reason"), !values.isSet("override") {
-            return "--reason does nothing without --override"
+            return "--reason has no effect without --override"
         }
         if values.option("detailed-exitcode") != nil, values.option("dry-run") != nil, values.isSet("detailed-exitcode"),
             !values.bool("dry-run")
         {
-            return "--detailed-exitcode does nothing without --dry-run"
+            return "--detailed-exitcode has no effect without --dry-run"
         }
         return surplus(command)
     }
@@ -47,6 +47,6 @@ package struct Pointless: Sendable {
         let most = wanted.split(separator: " ").count
         guard command.words.count > most, !wanted.contains("...") else { return nil }
         let said = command.words.dropFirst(most).joined(separator: " ")
-        return most == 0 ? "it takes no arguments: \(said)" : "it takes only \(wanted): \(said)"
+        return most == 0 ? "this command takes no arguments: \(said)" : "this command takes only \(wanted): \(said)"
     }
 }

@@ -11,7 +11,7 @@ package struct VerbTree: Sendable {
 
     package init(_ verbs: [Verb]) {
         self.verbs = verbs
-        command = Command("covey", "<command>", "clusters of a key-value store", commands: verbs.map(\.command))
+        command = Command("covey", "<command>", "run and operate etcd-compatible clusters", commands: verbs.map(\.command))
     }
 
     /// The exit code; nil when the words are none of these commands.

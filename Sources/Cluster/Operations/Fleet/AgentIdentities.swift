@@ -22,8 +22,8 @@ package struct AgentIdentities: FleetPart {
             guard let own = seen[name]?.agentCertificate, !onlyDue || own.due <= now else { continue }
             do throws(FleetFailure) {
                 let evidence = try await exchange(held, try fleet.host(name))
-                events.tell(name, "its agent has a new identity, \(evidence)")
-            } catch { failed[name] = "its agent's identity: \(error.text)" }
+                events.tell(name, "agent certificate renewed, \(evidence)")
+            } catch { failed[name] = "agent certificate: \(error.text)" }
         }
         return failed
     }

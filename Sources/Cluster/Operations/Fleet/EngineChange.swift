@@ -44,7 +44,7 @@ package struct EngineChange: FleetPart {
         let ledger = try view.activeLedger()
         let names = ledger.members.map(\.name)
         let behind = Self.behind(ledger, view, inventory).filter { among?.contains($0) ?? true }
-        guard !behind.isEmpty else { return events.tell("the members run \(engine)") }
+        guard !behind.isEmpty else { return events.tell("all members already run \(engine)") }
         // Every host gets the program before the first member is touched.
         let slots = try await fleet.programs.stage(held, names)
         let leader = names.first { view.members[$0]?.facts?.isLeader == true }
@@ -52,7 +52,8 @@ package struct EngineChange: FleetPart {
         let progress = Progress(fleet, held.operation.id, order.count)
         for name in order {
             let isAlone = names.count == 1
-            let what = isAlone ? "serves" : name == leader ? "the leader, after handing over" : "serves, and has the data of the others"
+            let what =
+                isAlone ? "serves" : name == leader ? "leader, after transferring leadership" : "healthy, data matches the other members"
             try await progress.run("\(name) from \(former) to \(engine)", what) { () async throws(FleetFailure) in
                 try await change(held, name, names, into: slots[name])
             }
@@ -73,22 +74,23 @@ package struct EngineChange: FleetPart {
                 if stopped.code == 3 { stopped.code = 4 }
                 throw stopped
             }
-            events.tell(name, "\(error.text); it is changed back to \(former)")
+            events.tell(name, "\(error.text); reverting to \(former)")
             let (file, text) = try fleet.file.with(engine: former, fleet.text)
             let old = try Fleet(fleet, file, text)
             do throws(FleetFailure) { try await old.engines.put(held, name, names, into: slotBefore) } catch {
                 throw FleetFailure(code: 4, text: "\(name) does not start with \(former), either: \(error.text)")
             }
             throw FleetFailure(
-                text: "\(error.text)\n\(name) runs \(former) again; members that changed before it are left as they are, and the cluster "
-                    + "serves with both.\nGo on: covey migrate --to \(engine)   |   all the way back: covey migrate --to \(former)",
+                text: "\(error.text)\n\(name) runs \(former) again. Members that were already migrated stay migrated; the cluster "
+                    + "is serving with both engines.\nTo continue: covey migrate --to \(engine)   |   to revert all members: covey "
+                    + "migrate --to \(former)",
                 isTakenBack: true)
         }
     }
 
     private func put(_ held: Held, _ name: String, _ names: [String], into slot: String?) async throws(FleetFailure) {
         try await fleet.restarts.relieve(name, names)
-        try await fleet.control(held, [name], [.stop, .mask], reason: "its engine changes", seconds: Self.controlSeconds)
+        try await fleet.control(held, [name], [.stop, .mask], reason: "engine migration", seconds: Self.controlSeconds)
         try await fleet.waitUntilDown(name)
         events.tell(name, try await changeData(held, name))
         try await fleet.render(held, [name])
@@ -107,8 +109,10 @@ package struct EngineChange: FleetPart {
                 return try await fleet.order(ChangeEngine(to: engine), held, on: name, seconds: 20).evidence
             } catch {
                 guard !error.isRefusal, await agents.observe([name], cluster)[name] != nil else { throw error }
-                if let line = waiting.line("\(name) makes its data \(engine)'s", at: Clock.monotonic()) { events.tell(line) }
-                try fleet.goOn(before: "the data of \(name) is \(engine)'s")
+                if let line = waiting.line("\(name) is converting its data to \(engine) format", at: Clock.monotonic()) {
+                    events.tell(line)
+                }
+                try fleet.goOn(before: "converting the data of \(name) to \(engine) format")
             }
         }
     }
@@ -136,10 +140,10 @@ package struct EngineChange: FleetPart {
                 throw FleetFailure(
                     code: 4,
                     text:
-                        "the data of \(names.joined(separator: ", ")) could not be compared. Members that do not answer, or no write since "
-                        + "the last compaction, are the usual reasons: write something, then go on")
+                        "could not compare the data of \(names.joined(separator: ", ")). Usually a member is unreachable, or "
+                        + "nothing was written since the last compaction: write any key, then resume the operation")
             }
-            try await fleet.rest(.seconds(1), before: "the data was compared")
+            try await fleet.rest(.seconds(1), before: "comparing the members' data")
         }
     }
 

@@ -27,7 +27,7 @@ extension Fleet {
             for wait in waits { events.tell(wait.text) }
             news.tell { news in for wait in waits { news.note(.init(wait.gate.rawValue, .waits, wait.text)) } }
             waited += seconds
-            try await rest(.seconds(seconds), before: "anything was changed")
+            try await rest(.seconds(seconds), before: "making any change")
             let before = facts
             facts = await gateSight.facts(context, await look(), isSecondLook: isSecondLook)
             // An agent that looked later than the others would date the same election later.

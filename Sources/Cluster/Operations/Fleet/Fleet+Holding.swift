@@ -13,7 +13,7 @@ extension Fleet {
         defer { interruption.end() }
         let held = try await claim(kind, arguments, resuming: resuming, needsAll: needsAll, without: absent, plan: plan)
         if interruption.isAsked && resuming == nil {
-            await release(held, "aborted", "interrupted before anything was done")
+            await release(held, "aborted", "interrupted before the first step")
             throw FleetFailure(text: "interrupted; nothing was changed")
         }
         events.tell("op \(held.operation.id) · epoch \(held.operation.epoch) · \(held.operation.owner)")
@@ -36,7 +36,7 @@ extension Fleet {
         }
         // A recovery stops the members itself, so their silence is no news.
         let isFenced = [Recovery.kind, Restoration.kind].contains(held.operation.kind)
-        let left = isFenced ? "" : await membership.wayBack().map { "left: \($0)\n" } ?? ""
+        let left = isFenced ? "" : await membership.wayBack().map { "current state: \($0)\n" } ?? ""
         if !isResumed && !agents.changes.isMarked {
             await release(held, "failed", error.text)
             return FleetFailure(text: "\(error.text)\nNothing was changed, and no operation is left open.")

@@ -27,7 +27,7 @@ extension Fleet {
             guard now < end else { throw FleetFailure(code: 4, text: "\(what) (waited \(seconds) s)\(unit?.said ?? "")") }
             if interruption.isAsked { throw FleetFailure(code: 4, text: "interrupted while waiting: \(what) yet") }
             if host == nil || unit != nil, waiting.isDue(at: now) {
-                let why = unit.map { "; its server is \($0.words)\($0.said)" } ?? ""
+                let why = unit.map { "; the server is \($0.words)\($0.said)" } ?? ""
                 if let line = waiting.line("\(what) yet\(why)", at: now) {
                     events.tell(line)
                     news.tell { $0.waiting = "\(what) yet\(why)" }

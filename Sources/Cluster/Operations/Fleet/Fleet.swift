@@ -86,7 +86,7 @@ package final class Fleet: Sendable {
 
     /// Callers have checked that the authorities are here.
     package var authorities: FleetAuthorities {
-        guard let own = identity.authorities else { unreachable("the authorities are on another machine") }
+        guard let own = identity.authorities else { unreachable("the CA keys are not on this machine") }
         return own
     }
 
@@ -106,7 +106,7 @@ package final class Fleet: Sendable {
     /// A client for those of the named members that answer.
     package func memberClient(_ names: [String]) throws(FleetFailure) -> Client {
         let endpoints = inventory.hosts.filter { names.contains($0.name) }.map(\.clientURL)
-        guard !endpoints.isEmpty else { throw FleetFailure(text: "no member is left to be asked") }
+        guard !endpoints.isEmpty else { throw FleetFailure(text: "no member is available to send the request to") }
         var configuration = ClientConfiguration(endpoints: endpoints, timeout: .seconds(10))
         configuration.tls = identity.toMembers.tls
         do throws(ClientError) { return try Client(configuration) } catch { throw FleetFailure(text: "\(error)") }
@@ -132,10 +132,10 @@ package final class Fleet: Sendable {
             guard !agents.isEmpty else {
                 throw FleetFailure(
                     code: 3,
-                    text: "no agent answers, so nobody knows whether there is a cluster. Is this machine cut off? See: covey doctor")
+                    text: "no agent is reachable, so the cluster's state is unknown. Check this machine's network, or run: covey doctor")
             }
             guard let ledger, ledger.state == .active else {
-                throw FleetFailure(code: 3, text: "there is no cluster yet; make it: covey apply")
+                throw FleetFailure(code: 3, text: "the cluster does not exist yet; create it: covey apply")
             }
             return ledger
         }
@@ -175,7 +175,7 @@ package final class Fleet: Sendable {
     package func members(_ hosts: [Inventory.Host]) async -> [String: MemberView] {
         var views = await [String: MemberView].observe(hosts.filter { !agents.silent.has($0.name) }, gateway)
         for host in hosts where agents.silent.has(host.name) {
-            views[host.name] = MemberView(health: .unreachable("off, by the operator's word"), facts: nil)
+            views[host.name] = MemberView(health: .unreachable("declared dead by the operator"), facts: nil)
         }
         return views
     }
@@ -253,7 +253,7 @@ package final class Fleet: Sendable {
             throw FleetFailure(
                 code: 3,
                 text:
-                    "the agents of \(voters.filter { !reachable.contains($0) }.joined(separator: ", ")) do not answer; "
+                    "the agents on \(voters.filter { !reachable.contains($0) }.joined(separator: ", ")) are unreachable; "
                     + "\(needed) of \(voters.count) are needed")
         }
         var operation = AgentPB.Operation(
@@ -271,7 +271,7 @@ package final class Fleet: Sendable {
                 AgentPB.ClaimRequest(cluster: cluster, operation: operation, takeOver: resuming != nil), isSafe: false)
             guard answer.isGranted else {
                 // The claims granted so far are released, because nothing was done yet.
-                await release(Held(operation: operation, hosts: granted), "aborted", "not granted by \(name)")
+                await release(Held(operation: operation, hosts: granted), "aborted", "lock refused by \(name)")
                 let next = answer.heldBy.map { "\n\($0.advice(now: Int64(Clock.wall() / 1_000_000_000)))" }
                 throw FleetFailure(code: 5, text: answer.refusal + (next ?? "\nTo allow operations again: covey resume"))
             }
@@ -288,7 +288,7 @@ package final class Fleet: Sendable {
                     $0.id == open.id && $0.epoch >= open.epoch && $0.state != "open"
                 })
             else { continue }
-            await release(Held(operation: open, hosts: [name]), ended.state, "ended while \(name) was away")
+            await release(Held(operation: open, hosts: [name]), ended.state, "ended while \(name) was unreachable")
         }
     }
 
@@ -370,7 +370,7 @@ package final class Fleet: Sendable {
     }
 
     package func waitUntilDown(_ host: String, seconds: Int = 95) async throws(FleetFailure) {
-        try await wait(seconds: seconds, "\(host) does not stop") { [self] in
+        try await wait(seconds: seconds, "\(host) has not stopped") { [self] in
             let state = await agents.observe([host], cluster, isPatient: false)[host]?.unit?.active ?? ""
             return state == "inactive" || state == "failed"
         }
@@ -399,8 +399,8 @@ package final class Fleet: Sendable {
         guard serving.isEmpty else {
             throw FleetFailure(
                 code: 3,
-                text: "the newest ledger omits members that serve (\(serving.joined(separator: ", "))) and would stop them, so it was "
-                    + "not distributed. Find the host whose ledger is wrong: covey status")
+                text: "the newest ledger omits healthy members (\(serving.joined(separator: ", "))) and would stop them, so it was "
+                    + "not distributed. Find the host with the wrong ledger: covey status")
         }
         try await writeLedger(held, ledger, to: hosts)
         try await render(held, hosts)

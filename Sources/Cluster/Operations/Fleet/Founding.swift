@@ -24,7 +24,7 @@ package struct Founding: FleetPart {
             // When an operation is resumed, members may already run on these ports.
             if existing == nil { try fleet.handshakes.refuse(await fleet.handshakes.ways(members: [], coming: hosts), held, code: 3) }
             // This comes first, so that a refused program leaves everything unchanged.
-            try await progress.run("program", "a version slot on each host") { () async throws(FleetFailure) in
+            try await progress.run("release", "release installed on each host") { () async throws(FleetFailure) in
                 try await fleet.programs.stage(held, names)
             }
             // The ledger's members and URLs are those of the inventory; the plan has checked that.
@@ -32,8 +32,8 @@ package struct Founding: FleetPart {
                 [ledger] () async throws(FleetFailure) in
                 try await fleet.writeLedger(held, ledger, to: names)
             }
-            let issued = "made on the hosts, issued for their names and addresses"
-            try await progress.run("certificates", AuthorityRole.inUse(inventory).isEmpty ? "none, without TLS" : issued) {
+            let issued = "keys generated on the hosts, certificates issued for their names and addresses"
+            try await progress.run("certificates", AuthorityRole.inUse(inventory).isEmpty ? "none (TLS is disabled)" : issued) {
                 () async throws(FleetFailure) in
                 try await fleet.certify(held, names)
             }
@@ -52,15 +52,17 @@ package struct Founding: FleetPart {
         try fleet.handshakes.refuse(await fleet.handshakes.ways(members: hosts, coming: []), held, code: 4)
         let made = proven.memberIDs.compactMap { name, id in UInt64(id, radix: 16).map { Member(id: $0, name: name) } }
         try await fleet.quorum.check(
-            before: "say that the cluster is made", leaving: made, tolerance: (made.count - 1) / 2, isChanged: true)
+            before: "commit the new cluster", leaving: made, tolerance: (made.count - 1) / 2, isChanged: true)
         try await progress.run(
-            "prove", "cluster \(proven.clusterID): all members agree, each takes writes, hashes are equal, every host accepts every other"
+            "verify",
+            "cluster \(proven.clusterID): members agree on membership, accept writes and have equal hashes; all TLS "
+                + "handshakes succeed"
         ) {}
         ledger.activate(proven, at: Int64(Clock.wall() / 1_000_000_000))
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         ledger.take(inventory)
         let spares = await spares(names)
-        try await progress.run("commit", "ledger active on all; configurations say existing") {
+        try await progress.run("commit", "ledger active on all hosts; initial-cluster-state set to existing") {
             [ledger] () async throws(FleetFailure) in
             try await fleet.writeLedger(held, ledger, to: names + spares)
             try await fleet.render(held, names + spares)
@@ -92,8 +94,8 @@ package struct Founding: FleetPart {
                 throw FleetFailure(
                     code: 3,
                     text:
-                        "ENGINE: \(program) on \(name) is not a working \(EtcdStep.known).\nInstall it there, or name another in "
-                        + "spec.server.program.")
+                        "ENGINE: \(program) on \(name) is not a working \(EtcdStep.known).\nInstall it there, or set "
+                        + "spec.server.program to another binary.")
             }
             versions[name] = "\(facts.version), etcd \(facts.engineVersion)"
         }
@@ -102,7 +104,7 @@ package struct Founding: FleetPart {
             let difference = clock.difference(from: median)
             guard abs(difference) > ClockReading.differenceMax else { continue }
             throw FleetFailure(
-                code: 3, text: "CLOCK: the clock of \(name) differs by \(difference / 1_000_000) ms; run a time service there")
+                code: 3, text: "CLOCK: the clock of \(name) differs by \(difference / 1_000_000) ms; run an NTP service there")
         }
         guard Set(versions.values).count == 1 else {
             let list = versions.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
@@ -112,8 +114,8 @@ package struct Founding: FleetPart {
             let list = digests.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value.prefix(12))" }.joined(separator: ", ")
             throw FleetFailure(
                 code: 3,
-                text: "VERSION: the programs of the hosts' packages differ: \(list).\nInstall the same package everywhere, or name "
-                    + "the program: spec.server.artifact.file")
+                text: "VERSION: the hosts have different packaged binaries: \(list).\nInstall the same package on all hosts, or "
+                    + "set spec.server.artifact.file")
         }
     }
 
@@ -137,7 +139,7 @@ package struct Founding: FleetPart {
 
     package func prove(_ ledger: Ledger, _ names: [String]) async throws(FleetFailure) -> BootstrapProof.Proven {
         let hosts = inventory.hosts.filter { names.contains($0.name) }
-        try await fleet.wait(seconds: 60, "not all members became healthy") { [self] in
+        try await fleet.wait(seconds: 60, "not all members are healthy") { [self] in
             await fleet.members(hosts).values.allSatisfy(\.isHealthy)
         }
         let proof = BootstrapProof(gateway: gateway, hosts: hosts, ledger: ledger)
@@ -152,14 +154,15 @@ package struct Founding: FleetPart {
         guard let ledger = view.ledger else { return }
         if ledger.state == .active {
             throw FleetFailure(
-                code: 3, text: "the cluster exists already (\(ledger.clusterID)) and is not given up; continue with it")
+                code: 3,
+                text: "the cluster (\(ledger.clusterID)) has already been created, so the bootstrap cannot be aborted; run covey op resume")
         }
         // Only a host's own ledger shows that its data belongs to this bootstrap. All other hosts are left alone.
         let names = view.agents.filter { Ledger(text: $0.value.ledger)?.token == ledger.token }.keys.sorted()
         try await fleet.control(held, names, [.stop, .disable])
         for name in names {
             try await fleet.waitUntilDown(name)
-            events.tell(name, "data: \(try await fleet.setAside(held, name, "aborted"))")
+            events.tell(name, "data quarantined: \(try await fleet.setAside(held, name, "aborted"))")
         }
         try await agents.all(names) { [self] host throws(FleetFailure) in
             let _: AgentPB.StepResponse = try await agents.call(
@@ -178,7 +181,7 @@ package struct Founding: FleetPart {
             let data = try await fleet.setAside(held, name, "void")
             let _: AgentPB.StepResponse = try await agents.call(
                 name, RPC.Agent.writeLedger, AgentPB.WriteLedgerRequest(header: held.header(cluster, "void")), isSafe: false)
-            events.tell(name, "\(ledger.token) was given up while it was away; data: \(data)")
+            events.tell(name, "cluster \(ledger.token) was discarded while this host was offline; data quarantined: \(data)")
         }
     }
 }

@@ -169,7 +169,7 @@ package struct GateSight: FleetPart {
             guard let revision = revisions.compactMap({ $0 }).min() else { return }
             facts.hashRevision = revision
             let answers = await hosts.sideBySide { [self] host -> GateFacts.Hash? in
-                let question = agents.questions.begin("the member of \(host.name), which hashes its data")
+                let question = agents.questions.begin("member \(host.name) (hashing its data)")
                 defer { agents.questions.end(question) }
                 // gRPC is used because some servers' JSON gateways only offer the hash of the whole file, which cannot be compared.
                 // The gate reports members that do not answer.

@@ -104,7 +104,7 @@ package struct Handshakes: FleetPart {
         for one in failed {
             let again = await tried(from: one.from, [one.edge])
             guard let failure = again.first?.handshake.failure, !failure.isEmpty else { continue }
-            ways.closed.append("\(one.from) does not reach \(one.edge.host) port \(one.edge.port): \(failure)")
+            ways.closed.append("\(one.from) cannot reach \(one.edge.host) port \(one.edge.port): \(failure)")
         }
         return ways
     }
@@ -115,8 +115,8 @@ package struct Handshakes: FleetPart {
         guard !ways.closed.isEmpty, !Overrides(recorded: held.operation.arguments).gates.contains(gate) else { return }
         throw FleetFailure(
             code: code,
-            text: "\(gate): \(ways.complaints.joined(separator: "; "))\n\(GateFacts.Ways.remedy) covey preflight\n"
-                + "Or override it on your own responsibility: --override \(gate) --reason TEXT")
+            text: "\(gate): \(ways.complaints.joined(separator: "; "))\n\(GateFacts.Ways.remedy) covey preflight\nTo override this "
+                + "check at your own risk: --override \(gate) --reason TEXT")
     }
 
     /// One check for each host and kind of connection.
@@ -124,8 +124,11 @@ package struct Handshakes: FleetPart {
         var checks: [(host: String, check: AgentPB.Check)] = []
         for from in Set(results.map(\.from)).sorted() {
             for (role, name, remedy) in [
-                (EdgeCheck.agent, "agents.handshake", "compare clocks, and how names resolve on each host; covey certs ls; covey enroll"),
-                (EdgeCheck.port, "ports.reach", "let hosts reach each other's ports for clients and members, both ways: firewall, routes"),
+                (
+                    EdgeCheck.agent, "agents.handshake",
+                    "check clocks and name resolution on each host, then covey certs ls; if necessary, covey enroll"
+                ),
+                (EdgeCheck.port, "ports.reach", "open the client and peer ports between all hosts, in both directions (firewall, routes)"),
             ] {
                 let own = results.filter { $0.from == from && $0.edge.role == role }
                 let failed = own.filter { !$0.handshake.failure.isEmpty }
@@ -146,7 +149,7 @@ package struct Handshakes: FleetPart {
     package func shakeHands(from host: String, _ edges: [AgentPB.Edge]) async throws(FleetFailure) -> [AgentPB.Handshake] {
         let request = AgentPB.ShakeHandsRequest(cluster: cluster, edges: edges)
         let answer: AgentPB.ShakeHandsResponse = try await agents.call(host, RPC.Agent.shakeHands, request)
-        guard answer.handshakes.count == edges.count else { throw FleetFailure(text: "\(host) did not try every port") }
+        guard answer.handshakes.count == edges.count else { throw FleetFailure(text: "\(host) did not return a result for every port") }
         return answer.handshakes
     }
 
@@ -154,13 +157,13 @@ package struct Handshakes: FleetPart {
     /// reported.
     package func prove(_ name: String) async throws(FleetFailure) {
         guard let seen = await agents.observe([name], cluster)[name] else {
-            throw FleetFailure(code: 4, text: "the agent of \(name) does not answer")
+            throw FleetFailure(code: 4, text: "the agent on \(name) is unreachable")
         }
         if let problem = seen.certificates.first(where: { !$0.problem.isEmpty }) {
             throw FleetFailure(code: 4, text: "\(name): certificate \(problem.name) \(problem.problem)")
         }
         guard seen.unit?.active == "active" else {
-            events.tell(name, "its member is \(seen.unit?.active ?? "not known"); it will show them when it runs")
+            events.tell(name, "the member is \(seen.unit?.active ?? "not known"); it will use the new certificates when it starts")
             return
         }
         func serial(_ kind: LeafKind) -> String { seen.certificates.first { $0.name == kind.rawValue }?.serial ?? "-" }
@@ -168,7 +171,7 @@ package struct Handshakes: FleetPart {
         let address = inventory.dialledLocally(host)
         let wanted = AuthorityRole.inUse(inventory).map { serial($0 == .client ? .server : .peer) }
         let edges = ports(of: host, dialled: address)
-        try await fleet.wait(seconds: 30, "\(name) still shows its old certificate", every: .milliseconds(300)) { [self] in
+        try await fleet.wait(seconds: 30, "\(name) does not present its new certificate", every: .milliseconds(300)) { [self] in
             // Whatever the reason, the certificates have not been seen.
             let shown = try? await shakeHands(from: name, edges)
             return shown?.map(\.serial) == wanted
@@ -194,7 +197,8 @@ package struct Handshakes: FleetPart {
             throw FleetFailure(code: 4, text: "\(from.name) and \(to.name) do not accept each other's certificates: \(failure)")
         }
         guard there.map(\.serial) == wanted else {
-            throw FleetFailure(code: 4, text: "\(host.name) shows \(witness.name) other certificates than those on its disk")
+            throw FleetFailure(
+                code: 4, text: "the certificates that \(host.name) presents to \(witness.name) differ from those on its disk")
         }
     }
 }

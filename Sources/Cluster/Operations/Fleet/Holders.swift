@@ -13,7 +13,7 @@ package struct Holders: FleetPart {
     /// that are due. Returns the hosts that still lack something, with the reason.
     package func distribute(_ held: Held) async -> [String: String] {
         for (host, reason) in await fleet.revocations.spread(held) {
-            events.tell(host, "does not know yet what was revoked: \(reason); later: covey ca distribute -f \(file.path)")
+            events.tell(host, "has not received the revocation list: \(reason); retry later: covey ca distribute -f \(file.path)")
         }
         // Without authorities there is nothing to hand out.
         guard identity.authorities != nil else { return [:] }
@@ -23,23 +23,23 @@ package struct Holders: FleetPart {
             for role in HeldAuthority.allCases {
                 let isHolder = role.holders(inventory).contains(host.name)
                 guard let agent = seen[host.name], held.hosts.contains(host.name) else {
-                    if isHolder { missing[host.name] = "its agent does not answer" }
+                    if isHolder { missing[host.name] = "agent unreachable" }
                     continue
                 }
                 let has = agent.authorities.first { $0.name == role.rawValue }
                 do throws(FleetFailure) {
                     if isHolder && !isGood(has, role) {
                         try await hand(role, to: host, held)
-                        events.tell(host.name, "holds an issuing authority for \(role.rawValue)s")
+                        events.tell(host.name, "installed the intermediate \(role.rawValue) CA")
                     } else if !isHolder && has != nil {
                         try await install(role, host, [], held)
-                        events.tell(host.name, "holds no authority for \(role.rawValue)s any more")
+                        events.tell(host.name, "removed the intermediate \(role.rawValue) CA")
                     }
                 } catch { missing[host.name] = error.text }
             }
         }
         for (host, reason) in missing.sorted(by: { $0.key < $1.key }) {
-            events.tell(host, "did not get what it should: \(reason); later: covey ca distribute -f \(file.path)")
+            events.tell(host, "certificate distribution failed: \(reason); retry later: covey ca distribute -f \(file.path)")
         }
         return missing
     }

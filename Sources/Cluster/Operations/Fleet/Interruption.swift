@@ -35,7 +35,7 @@ package final class Interruption: Sendable {
     package func watch(_ loop: EventLoop, _ events: EventLines) throws(SystemError) -> SignalWatch {
         try SignalWatch(loop, [SIGINT, SIGTERM, SIGHUP]) { [self] number in
             if ask() {
-                events.tell("interrupted: the current step will be completed, then the operation stops; press Ctrl-C again to end at once")
+                events.tell("interrupted: the operation will stop after the current step; press Ctrl-C again to exit immediately")
             } else {
                 Self.die(of: number)
             }

@@ -20,14 +20,14 @@ package struct Leadership: FleetPart {
                 return (left, $0.value.facts?.appliedIndex ?? 0) < (right, $1.value.facts?.appliedIndex ?? 0)
             }
         guard let target = best?.value.facts?.memberID else {
-            throw FleetFailure(code: 4, text: "\(name) leads and there is no other healthy voter")
+            throw FleetFailure(code: 4, text: "\(name) is the leader, and there is no other healthy voter to transfer leadership to")
         }
         let client = try fleet.memberClient([name])
         defer { client.close() }
         // The wait below shows whether this worked.
         _ = try? await client.maintenance.moveLeader(
             MoveLeaderRequest(targetID: target), CallOptions(deadline: .after(.seconds(5))))
-        try await fleet.wait(seconds: 15, "the leader does not move away from \(name)") { [self] in
+        try await fleet.wait(seconds: 15, "leadership has not moved away from \(name)") { [self] in
             let now = await fleet.members(inventory.hosts.filter { candidates.contains($0.name) })
             return now.contains { $0.key != name && $0.value.facts?.isLeader == true }
         }
@@ -44,7 +44,7 @@ package struct Leadership: FleetPart {
             let best = others.max {
                 (view.members[$0]?.facts?.appliedIndex ?? 0, $1) < (view.members[$1]?.facts?.appliedIndex ?? 0, $0)
             }
-            guard let best else { throw FleetFailure(code: 3, text: "there is no other healthy voter that could lead") }
+            guard let best else { throw FleetFailure(code: 3, text: "there is no other healthy voter to transfer leadership to") }
             return best
         }
         guard voters.contains(wanted) else {
@@ -63,13 +63,13 @@ package struct Leadership: FleetPart {
         let views = await fleet.members(hosts)
         guard let id = views[name]?.facts?.memberID,
             let leader = views.first(where: { $0.value.facts?.isLeader == true })?.key
-        else { throw FleetFailure(code: 4, text: "the cluster has no leader, or \(name) does not answer") }
+        else { throw FleetFailure(code: 4, text: "the cluster has no leader, or \(name) is unreachable") }
         if leader == name { return leader }
         let client = try fleet.memberClient([leader])
         defer { client.close() }
         _ = try? await client.maintenance.moveLeader(
             MoveLeaderRequest(targetID: id), CallOptions(deadline: .after(.seconds(5))))
-        try await fleet.wait(seconds: 15, "\(name) does not become the leader") { [self] in
+        try await fleet.wait(seconds: 15, "\(name) has not become the leader") { [self] in
             await fleet.members(hosts)[name]?.facts?.isLeader == true
         }
         return leader

@@ -16,7 +16,7 @@ package struct Membership: FleetPart {
     package func perform(
         _ plan: ChangePlan, _ held: Held, attestedDead: Set<String>, ready: Set<String> = [], isLast: Bool = true
     ) async throws(FleetFailure) {
-        guard var ledger = plan.ledger else { throw FleetFailure(code: 3, text: "there is no ledger") }
+        guard var ledger = plan.ledger else { throw FleetFailure(code: 3, text: "the cluster has no membership ledger") }
         let behind = plan.steps.compactMap { step in if case .roll(let name, _) = step.action { name } else { nil } }
         // This comes first, so that a refused program leaves everything unchanged.
         if !behind.isEmpty { try await fleet.programs.stage(held, behind) }
@@ -51,11 +51,11 @@ package struct Membership: FleetPart {
                     do throws(FleetFailure) { ledger = try await self.add(name, ledger, held, tolerance: wanted) } catch {
                         guard error.isOverBudget && goesBack else { throw error }
                         try await self.takeBack(held)
-                        throw FleetFailure(text: error.text + "; it was removed again, and the members are unchanged", isTakenBack: true)
+                        throw FleetFailure(text: error.text + "; the learner was removed, so membership is unchanged", isTakenBack: true)
                     }
                     mayGoBack = false
                 case .render, .restart, .roll, .mend: break
-                case .makeCluster: throw FleetFailure(code: 3, text: "an existing cluster is not created again")
+                case .makeCluster: throw FleetFailure(code: 3, text: "an existing cluster cannot be bootstrapped again")
                 }
             }
             switch step.action {
@@ -95,14 +95,14 @@ package struct Membership: FleetPart {
         let needed = counted.count / 2 + 1
         let present = counted.count - missing.count
         guard present < needed else { return nil }
-        return "NO-QUORUM: \(present) of \(counted.count) voters answer, \(needed) are needed; start \(missing.joined(separator: ", ")) "
-            + "(systemctl start covey-server@\(cluster)), no data is lost by waiting"
+        return "NO-QUORUM: \(present) of \(counted.count) voters are reachable, \(needed) are needed; start "
+            + "\(missing.joined(separator: ", ")) (systemctl start covey-server@\(cluster)). Waiting does not lose data"
     }
 
     private func list(_ client: Client) async throws(FleetFailure) -> [Member] {
         do throws(ClientError) {
             return try await client.cluster.memberList(MemberListRequest(linearizable: true)).members
-        } catch { throw FleetFailure(code: 4, text: "the list of members: \(error)") }
+        } catch { throw FleetFailure(code: 4, text: "cannot list the members: \(error)") }
     }
 
     private func add(_ name: String, _ before: Ledger, _ held: Held, tolerance: Int) async throws(FleetFailure) -> Ledger {
@@ -147,14 +147,14 @@ package struct Membership: FleetPart {
         guard let seen = await agents.observe([name], cluster)[name], seen.hasData || !seen.identity.isEmpty else { return }
         try await fleet.control(held, [name], [.stop, .disable])
         try await fleet.waitUntilDown(name)
-        events.tell(name, "data: \(try await fleet.setAside(held, name, "returned"))")
+        events.tell(name, "data quarantined: \(try await fleet.setAside(held, name, "returned"))")
     }
 
     /// Promotes the learner once it is at most 250 entries behind the most advanced member.
     private func promote(_ id: UInt64, _ name: String, _ client: Client, tolerance: Int) async throws(FleetFailure) {
         let host = try fleet.host(name)
         let end = Clock.monotonic() + UInt64(clamping: budget)
-        var reason = "it does not answer"
+        var reason = "unreachable"
         var timesLevel = 0
         var waiting = Waiting(since: Clock.monotonic())
         var starting = Starting()
@@ -162,7 +162,7 @@ package struct Membership: FleetPart {
         while true {
             let all = try await list(client)
             guard let member = all.first(where: { $0.id == id }) else {
-                throw FleetFailure(code: 4, text: "\(name) is not a member any more; somebody removed it")
+                throw FleetFailure(code: 4, text: "\(name) is no longer a member; it was removed outside this operation")
             }
             if !member.isLearner { break }
             let now = Clock.monotonic()
@@ -178,7 +178,7 @@ package struct Membership: FleetPart {
                 // Checked twice in a row, because a member that has caught up for a moment may fall behind again.
                 let voters = all.filter { !$0.isLearner || $0.id == id }.map(\.id)
                 if timesLevel > 1, await fleet.quorum.sight(await fleet.members(inventory.hosts)).tolerance(of: voters) < tolerance {
-                    reason = "it and the other voters do not all reach each other: covey certs verify"
+                    reason = "not fully connected to the other voters; run: covey certs verify"
                 } else if timesLevel > 1 {
                     do throws(ClientError) {
                         _ = try await client.cluster.memberPromote(
@@ -190,13 +190,13 @@ package struct Membership: FleetPart {
             // This is checked even when the server answers, because it may crash each time at the same point.
             if now >= nextLook, let unit = await agents.observe([name], cluster, isPatient: false)[name]?.unit {
                 nextLook = now + 1_000_000_000
-                if !isThere { reason = "its server is \(unit.words)\(unit.said)" }
+                if !isThere { reason = "the server is \(unit.words)\(unit.said)" }
                 if let why = starting.hopeless(unit) {
-                    throw FleetFailure(code: 4, text: "\(name) does not become a member: \(why)", isOverBudget: true)
+                    throw FleetFailure(code: 4, text: "\(name) failed to join: \(why)", isOverBudget: true)
                 }
             }
             if let line = waiting.line("\(name) is not a voter yet, \(reason)", at: now) { events.tell(line) }
-            try fleet.goOn(before: "\(name) is a voter; \(reason)")
+            try fleet.goOn(before: "promoting \(name) to voter; \(reason)")
             try? await Task.sleep(for: .milliseconds(200))  // as above
         }
         try await fleet.wait(seconds: 60, "\(name) is not healthy as a voter", of: name) { [self] in
@@ -240,7 +240,7 @@ package struct Membership: FleetPart {
         if answers {
             try await fleet.control(held, [name], [.stop, .disable, .mask])
             try await fleet.waitUntilDown(name)
-            events.tell(name, "data: \(try await fleet.setAside(held, name, "removed"))")
+            events.tell(name, "data quarantined: \(try await fleet.setAside(held, name, "removed"))")
         }
         try await fleet.publish(ledger, held)
         await fleet.revocations.revoke(held, name, returns: plan.steps.contains { $0.action == .add(name) })
@@ -251,7 +251,7 @@ package struct Membership: FleetPart {
     package func takeBack(_ held: Held) async throws(FleetFailure) {
         let view = await fleet.look()
         guard var ledger = view.ledger, ledger.state == .active else {
-            throw FleetFailure(code: 3, text: "there is no active ledger")
+            throw FleetFailure(code: 3, text: "the cluster has no active membership ledger")
         }
         let (_, client) = try await survivors(ledger)
         defer { client.close() }
@@ -260,7 +260,7 @@ package struct Membership: FleetPart {
             guard let host = inventory.hosts.first(where: { learner.peerURLs.contains($0.peerURL) }) else { continue }
             // The list is one member's response, so it does not outweigh a host's own record of being a voter.
             if let agent = view.agents[host.name], agent.hasData, Ledger(text: agent.ledger)?.hasStarted(host) == true {
-                events.tell(host.name, "is listed as a learner, but its own ledger says that it is a voter; it was left alone")
+                events.tell(host.name, "is listed as a learner, but its own ledger records it as a voter; it was not removed")
                 continue
             }
             do throws(ClientError) {
@@ -271,7 +271,7 @@ package struct Membership: FleetPart {
             if held.hosts.contains(host.name) {
                 try await fleet.control(held, [host.name], [.stop, .disable, .mask])
                 try await fleet.waitUntilDown(host.name)
-                events.tell(host.name, "data: \(try await fleet.setAside(held, host.name, "aborted"))")
+                events.tell(host.name, "data quarantined: \(try await fleet.setAside(held, host.name, "aborted"))")
             }
             await fleet.revocations.revoke(held, host.name)
             events.tell(host.name, "the learner was removed")
@@ -281,7 +281,7 @@ package struct Membership: FleetPart {
         ledger.generation += 1
         do throws(FleetFailure) { try await fleet.publish(ledger, held) } catch {
             // Members are what they were. A host that refuses its files must not keep open for ever what is given up.
-            events.tell("not every host has taken its files: \(error.text). They come with the next covey apply")
+            events.tell("some hosts did not accept their configuration files: \(error.text). The next covey apply will retry")
         }
     }
 

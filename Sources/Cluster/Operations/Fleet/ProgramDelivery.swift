@@ -17,7 +17,7 @@ package struct ProgramDelivery: FleetPart {
         guard inventory.installedProgram == nil else { return [:] }
         let artifact = try OperatorArtifact(inventory)
         if let artifact, artifact.signature.isEmpty {
-            events.tell("! \(artifact.manifest.slot) is not signed by anybody; the inventory allows it")
+            events.tell("! \(artifact.manifest.slot) is not signed; the inventory allows this")
         }
         let slots = Gathered()
         do throws(FleetFailure) {
@@ -54,7 +54,7 @@ package struct ProgramDelivery: FleetPart {
         // One round for each piece, and more for pieces that were lost.
         var rounds = 4 * (artifact.manifest.size / UInt64(Self.pieceBytes) + 2)
         while offset < artifact.manifest.size {
-            guard rounds > 0 else { throw FleetFailure(text: "\(host) does not take \(artifact.manifest.slot)") }
+            guard rounds > 0 else { throw FleetFailure(text: "the upload of \(artifact.manifest.slot) to \(host) is not making progress") }
             rounds -= 1
             let answer: AgentPB.UploadArtifactResponse = try await agents.call(
                 host, RPC.Agent.uploadArtifact,

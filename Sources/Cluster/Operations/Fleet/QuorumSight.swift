@@ -42,9 +42,10 @@ package struct QuorumSight: FleetPart {
         let can = sight.tolerance(of: ids)
         throw FleetFailure(
             code: isChanged ? 4 : 3,
-            text: "QUORUM: not done: \(step). \(cut.joined(separator: ", ")) and the other voters do not see each other, so what is left "
-                + (can < 0 ? "would have no quorum" : "could lose \(can), not \(wanted)")
-                + ".\nLook at the network between their peer ports: covey certs verify")
+            text: "QUORUM: refusing to \(step). \(cut.joined(separator: ", ")) and the other voters cannot reach each other, so "
+                + "the remaining voters "
+                + (can < 0 ? "would have no quorum" : "could tolerate \(can) failures instead of \(wanted)")
+                + ".\nCheck the network between their peer ports: covey certs verify")
     }
 
     /// After a step: the number of voters, and the failures they tolerate according to each other.
@@ -53,9 +54,9 @@ package struct QuorumSight: FleetPart {
         for host in inventory.hosts where views[host.name]?.isHealthy == true {
             guard let voters = await fleet.gateSight.memberList(host)?.filter({ !$0.isLearner }) else { continue }
             let tolerance = await sight(views).tolerance(of: voters.map(\.id))
-            return "voters \(voters.count), " + (tolerance < 0 ? "NO QUORUM among those that see each other" : "can lose \(tolerance)")
+            return "voters \(voters.count), " + (tolerance < 0 ? "NO QUORUM among the connected voters" : "can lose \(tolerance)")
         }
-        return "no member reports what is left; according to the plan: voters \(step.votersAfter), can lose \(step.toleranceAfter)"
+        return "no member reported the membership; expected from the plan: voters \(step.votersAfter), can lose \(step.toleranceAfter)"
     }
 
     private static let looks = 20

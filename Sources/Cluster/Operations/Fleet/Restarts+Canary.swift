@@ -59,7 +59,7 @@ extension Restarts {
         var waiting = Waiting(since: Clock.monotonic())
         let began = Clock.monotonic()
         var nextHash: Int64 = 0
-        events.tell(name, "serves, and has \(Int64(soak / .seconds(1))) s to prove itself")
+        events.tell(name, "healthy; observing it as a canary for \(Int64(soak / .seconds(1))) s")
         while true {
             let now = Int64((Clock.monotonic() - began) / 1_000_000_000)
             var looks = await looks(at: hosts)
@@ -72,14 +72,16 @@ extension Restarts {
                 nextHash = now + Self.hashSeconds
             }
             switch watch.saw(looks, hashes: hashes, at: now) {
-            case .passed(let evidence): return events.tell(name, "does as well as its neighbours: \(evidence)")
+            case .passed(let evidence): return events.tell(name, "canary passed: \(evidence)")
             case .takeBack(let reason):
                 let differs = Set(hashes.values).count > 1
                 try await takeBack(held, name, names, wayBack, reason + (unit?.said ?? ""), dataDiffers: differs)
             case .goesOn(let why):
-                if let why, let line = waiting.line("\(name) has to prove itself; \(why)", at: Clock.monotonic()) { events.tell(line) }
+                if let why, let line = waiting.line("canary \(name) is still under observation; \(why)", at: Clock.monotonic()) {
+                    events.tell(line)
+                }
             }
-            try await fleet.rest(.seconds(1), before: "\(name) has proven itself")
+            try await fleet.rest(.seconds(1), before: "completing the canary check of \(name)")
         }
     }
 
@@ -91,28 +93,30 @@ extension Restarts {
         if inventory.engine.program != nil, case let level = await fleet.engines.clusterVersion(),
             let obstacle = EtcdStep(from: [name: level], to: [name: former], cluster: level).obstacle
         {
-            throw FleetFailure(code: 4, text: "\(reason). It keeps its program: \(obstacle)")
+            throw FleetFailure(code: 4, text: "\(reason). The member cannot be rolled back: \(obstacle)")
         }
-        events.tell(name, "\(reason); \(wayBack.slot) is restored")
+        events.tell(name, "\(reason); rolling back to \(wayBack.slot)")
         var isDown = false
         do throws(FleetFailure) { try await restart(held, name, names, into: wayBack.slot) } catch {
             // No program serves data that differs from that of the others, so this one does not come back before it is replaced.
             isDown = error.isHopeless && error.text.contains(Self.differingData)
             guard isDown else {
-                throw FleetFailure(code: 4, text: "\(reason); and it does not start with its old program, either: \(error.text)")
+                throw FleetFailure(code: 4, text: "\(reason); the member does not start with its previous release either: \(error.text)")
             }
         }
         do throws(FleetFailure) { try await fleet.order(LeadBack(to: wayBack.before), held, on: name) } catch {
-            throw FleetFailure(code: 4, text: "\(reason). It runs \(wayBack.slot) again, but covey rollback is set wrong: \(error.text)")
+            throw FleetFailure(
+                code: 4, text: "\(reason). The member runs \(wayBack.slot) again, but its rollback target could not be reset: \(error.text)"
+            )
         }
         let seen = await agents.observe(names, cluster)
         let changed = names.filter { other in other != name && seen[other].map { $0.runningSlot != wayBack.slot } == true }
-        let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) keep the new one; covey rollback returns to the old one"
+        let rest = changed.isEmpty ? "" : "; \(changed.joined(separator: ", ")) still run the new release (to revert them: covey rollback)"
         let still = dataDiffers ? ". Its data still differs" : ""
-        let data = isDown ? ", but does not start on data that differs from that of the others" : still
+        let data = isDown ? ", but refuses to start because its data differs from the other members'" : still
         let advice = data.isEmpty ? "" : ". Replace it: covey member replace \(name) ANOTHER-HOST"
         let state = isDown ? "has" : "runs"
-        throw FleetFailure(text: "\(reason). \(name) \(state) the program it had before\(data)\(rest)\(advice)", isTakenBack: true)
+        throw FleetFailure(text: "\(reason). \(name) \(state) its previous release again\(data)\(rest)\(advice)", isTakenBack: true)
     }
 
     // MARK: Looking

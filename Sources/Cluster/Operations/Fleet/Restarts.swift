@@ -13,14 +13,14 @@ package struct Restarts: FleetPart {
     package func restartChanged(_ held: Held, _ ledger: Ledger) async throws(FleetFailure) {
         let view = await fleet.look()
         let changed = ledger.members.map(\.name).filter { view.agents[$0]?.needsRestart == true }
-        guard !changed.isEmpty else { return events.tell("no setting has changed for which a member must be restarted") }
+        guard !changed.isEmpty else { return events.tell("no changed setting requires a restart") }
         let context = GateContext(inventory: inventory, ledger: ledger, gates: Gate.rolling)
         do throws(FleetFailure) {
             try await fleet.pass(context, Overrides(recorded: held.operation.arguments), view)
             try await roll(held, only: nil, among: Set(changed))
         } catch {
             throw FleetFailure(
-                code: 4, text: "\(changed.joined(separator: ", ")) run with their earlier settings: \(error.text)")
+                code: 4, text: "\(changed.joined(separator: ", ")) still run with their previous settings: \(error.text)")
         }
     }
 
@@ -55,7 +55,7 @@ package struct Restarts: FleetPart {
         for name in order {
             let slot = slots[name]
             let wayBack = try await wayBack(of: name, view.agents[name], from: slot, destination)
-            let what = (name == leader ? "the leader, after handing over" : "follower") + (slot.map { ", \($0)" } ?? "")
+            let what = (name == leader ? "leader, after transferring leadership" : "follower") + (slot.map { ", \($0)" } ?? "")
             let proof = canary ?? soak
             try await progress.run("restart \(name)", what) { () async throws(FleetFailure) in
                 guard let wayBack else { return try await self.restart(held, name, names, into: slot) }
@@ -98,7 +98,7 @@ package struct Restarts: FleetPart {
         }
         let healthyAfterOneLess = names.count - unhealthy.count - 1
         guard names.count == 1 || !unhealthy.isEmpty || healthyAfterOneLess >= names.count / 2 + 1 else {
-            throw FleetFailure(code: 3, text: "MARGIN: with one member down there is no quorum")
+            throw FleetFailure(code: 3, text: "MARGIN: stopping one member would lose quorum")
         }
         var order = unhealthy + names.filter { !unhealthy.contains($0) && $0 != leader } + (leader.map { [$0] } ?? [])
         var seen: Set<String> = []
@@ -107,7 +107,7 @@ package struct Restarts: FleetPart {
         if let among {
             order = order.filter { among.contains($0) }
             if let broken = unhealthy.first, !among.contains(broken) {
-                throw FleetFailure(code: 3, text: "MARGIN: \(broken) is not healthy; no other is restarted")
+                throw FleetFailure(code: 3, text: "MARGIN: \(broken) is not healthy, so no other member is restarted")
             }
         }
         guard !order.isEmpty else { throw FleetFailure(code: 2, text: "\(only ?? "") is not a member") }
@@ -115,7 +115,7 @@ package struct Restarts: FleetPart {
             throw FleetFailure(code: 3, text: "MARGIN: \(broken) is not healthy; restart it first")
         }
         let done = order.filter { except.contains($0) && !unhealthy.contains($0) }
-        if !done.isEmpty { events.tell("restarted before: \(done.joined(separator: ", "))") }
+        if !done.isEmpty { events.tell("already restarted: \(done.joined(separator: ", "))") }
         return order.filter { !done.contains($0) }
     }
 
@@ -154,7 +154,7 @@ package struct Restarts: FleetPart {
         let me = try fleet.host(name)
         let isUp = await fleet.members([me])[name]?.isHealthy == true
         guard healthy.count >= names.count / 2 + 1 || names.count == 1 || !isUp else {
-            throw FleetFailure(code: 4, text: "MARGIN: only \(healthy.count) others are healthy; \(name) is left alone")
+            throw FleetFailure(code: 4, text: "MARGIN: only \(healthy.count) other members are healthy, so \(name) was not stopped")
         }
         if names.count > 1 { try await fleet.leadership.moveAway(from: name, to: healthy) }
     }
@@ -162,7 +162,7 @@ package struct Restarts: FleetPart {
     /// Waits until the member runs as a new process, is healthy and has caught up.
     func comesBack(_ name: String, _ names: [String], after before: Int32) async throws(FleetFailure) {
         let hosts = inventory.hosts.filter { names.contains($0.name) }
-        try await fleet.wait(seconds: 120, "\(name) does not come back", of: name, endsMax: CanaryWatch.endsMax) { [self] in
+        try await fleet.wait(seconds: 120, "\(name) has not rejoined", of: name, endsMax: CanaryWatch.endsMax) { [self] in
             guard let unit = await agents.observe([name], cluster, isPatient: false)[name]?.unit, unit.active == "active",
                 unit.mainProcess != before, unit.mainProcess != 0
             else { return false }

@@ -40,7 +40,7 @@ package struct RevocationSpread: FleetPart {
             theirs.removeAll { prepared.contains($0.serial) }
         }
         for (host, reason) in await spread(held, theirs.map { $0.revoked(at: Self.now) }) where host != name {
-            events.tell(host, "still accepts certificates of \(name): \(reason); later: covey ca distribute -f \(file.path)")
+            events.tell(host, "still accepts certificates of \(name): \(reason); retry later: covey ca distribute -f \(file.path)")
         }
     }
 
@@ -59,7 +59,7 @@ package struct RevocationSpread: FleetPart {
         var failed: [String: String] = [:]
         for name in names {
             guard let agent = seen[name], held.hosts.contains(name) else {
-                failed[name] = "its agent does not answer"
+                failed[name] = "agent unreachable"
                 continue
             }
             let has = Set(agent.revoked.map(\.serial))
@@ -78,7 +78,7 @@ package struct RevocationSpread: FleetPart {
         guard let book = identity.authorities?.revoked else { return }
         let has = Set(book.all(now: Self.now).map(\.serial))
         do throws(PKIError) { try book.add(all.filter { !has.contains($0.serial) }, now: Self.now) } catch {
-            events.tell("\(book.path) does not know what was revoked: \(error)")
+            events.tell("cannot record the revocations in \(book.path): \(error)")
         }
     }
 
@@ -96,9 +96,9 @@ package struct RevocationSpread: FleetPart {
             throw FleetFailure(
                 code: 3,
                 text: """
-                    CERT: the members of \(cluster) do not trust the authority for \(role.rawValue)s on this machine (\(own.commonName), \
-                    \(AuthorityPin.of(own).prefix(23))..., in \(authorities.folder.pki)): \(trusting) of \(bundles.count) do. \
-                    What it certifies would be refused. Use the machine that has the cluster's authorities
+                    CERT: the members of \(cluster) do not trust the \(role.rawValue) CA on this machine (\(own.commonName), \
+                    \(AuthorityPin.of(own).prefix(23))..., in \(authorities.folder.pki)): only \(trusting) of \(bundles.count) do. They \
+                    would reject its certificates. Use the machine that has the cluster's CAs
                     """)
         }
     }

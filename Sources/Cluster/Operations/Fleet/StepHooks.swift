@@ -52,10 +52,10 @@ package struct StepHooks: FleetPart {
                 events.tell("\(moment.rawValue): \(line)")
             }
             switch ended.outcome {
-            case _ where ended.isLate: complaint = "it took longer than \(seconds) s (spec.hooks.timeout), and was ended"
+            case _ where ended.isLate: complaint = "killed after exceeding \(seconds) s (spec.hooks.timeout)"
             case .exited(0): break
-            case .exited(let code): complaint = "it ended with exit code \(code)"
-            case .killed(let signal): complaint = "it was ended by signal \(signal)"
+            case .exited(let code): complaint = "exited with code \(code)"
+            case .killed(let signal): complaint = "killed by signal \(signal)"
             }
         }
         if let complaint { throw FleetFailure(code: 4, text: "spec.hooks.\(moment.rawValue) \(command[0]): \(complaint)") }

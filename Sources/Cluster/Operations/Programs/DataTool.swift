@@ -20,7 +20,7 @@ package struct DataTool: Sendable {
         package var complaint: String {
             let lines = output.split(separator: "\n")
             guard let first = lines.lastIndex(where: { $0.hasPrefix("Error: ") }) else {
-                return lines.last.map(String.init) ?? "it said nothing"
+                return lines.last.map(String.init) ?? "the command failed without output"
             }
             return lines[first...].joined(separator: " ").replacing("Error: ", with: "")
         }

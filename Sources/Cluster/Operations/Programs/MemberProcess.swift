@@ -1,7 +1,7 @@
 // Starts a member as a child process. This program is called again, makes sure that it ends when we do, and becomes the server.
 //
 //     covey up  --spawn-->  covey run-member PID --name=m1 ...  --exec-->  covey server --name=m1 ...
-//               --spawn-->  covey run-member PID --program PATH --name=m1 ...  --exec-->  PATH --name=m1 ...
+//               --spawn-->  covey run-member PID --binary PATH --name=m1 ...  --exec-->  PATH --name=m1 ...
 
 import Glibc
 import Linux
@@ -11,13 +11,13 @@ package enum MemberProcess {
 
     /// `program`: upstream's server; nil for Covey's own.
     package static func words(_ flags: [String], program: String? = nil) -> [String] {
-        ["covey", word, String(getpid())] + (program.map { ["--program", $0] } ?? []) + flags
+        ["covey", word, String(getpid())] + (program.map { ["--binary", $0] } ?? []) + flags
     }
 
     /// Called in the child process. Returns only on failure.
     package static func become(_ words: [String]) -> Int32 {
         guard let parent = words.first.flatMap({ pid_t($0) }) else {
-            Output.error("covey \(word) is called by `covey up`, and does nothing useful on its own\n")
+            Output.error("covey \(word) is used internally by `covey up`\n")
             return 2
         }
         guard SupervisedProcess.endWithParent(parent, SIGTERM) else { return 1 }
@@ -26,7 +26,7 @@ package enum MemberProcess {
         where name.hasPrefix("ETCD_") || (name.hasPrefix("COVEY_") && name != "COVEY_FAILPOINTS") {
             unsafe unsetenv(name)
         }
-        if words.count > 2 && words[1] == "--program" {
+        if words.count > 2 && words[1] == "--binary" {
             Output.error("\(SupervisedProcess.become(words[2], [words[2]] + words.dropFirst(3)))\n")
             return 1
         }

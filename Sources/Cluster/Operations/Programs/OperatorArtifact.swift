@@ -40,7 +40,7 @@ package struct OperatorArtifact: Sendable {
         let manifestPath = Self.manifestPath(path)
         let signaturePath = Self.signaturePath(path)
         guard KeyFile.exists(manifestPath) else {
-            guard !KeyFile.exists(signaturePath) else { throw SlotFailure("there is \(signaturePath), but no \(manifestPath)") }
+            guard !KeyFile.exists(signaturePath) else { throw SlotFailure("\(signaturePath) exists, but \(manifestPath) is missing") }
             manifest = try Self.describe(path, facts)
             text = Array(manifest.text.utf8)
             signature = []
@@ -61,8 +61,9 @@ package struct OperatorArtifact: Sendable {
         } catch { throw SlotFailure("\(error)") }
         guard facts.sha256 == manifest.sha256, facts.size == manifest.size else {
             throw SlotFailure(
-                "it has SHA-256 \(facts.sha256.prefix(12)) and \(facts.size) bytes, its manifest says "
-                    + "\(manifest.sha256.prefix(12)) and \(manifest.size): it was changed, or the manifest belongs to another program")
+                "the binary has SHA-256 \(facts.sha256.prefix(12)) and \(facts.size) bytes, but its manifest specifies "
+                    + "\(manifest.sha256.prefix(12)) and \(manifest.size): it was modified, or the manifest belongs to another "
+                    + "binary")
         }
     }
 
@@ -75,7 +76,7 @@ package struct OperatorArtifact: Sendable {
     /// Runs the program to learn its engine and version.
     package static func describe(_ path: String, _ facts: FileDigest.Facts) throws(SlotFailure) -> ArtifactManifest {
         guard let said = ProgramFacts.of(path, .child) else {
-            throw SlotFailure("it does not run here, or does not report that it is covey or etcd (--version)")
+            throw SlotFailure("the binary does not run on this machine, or its --version output is not that of covey or etcd")
         }
         return ArtifactManifest(
             engine: said.engine, version: said.version, platform: ProgramFacts.platform, size: facts.size, sha256: facts.sha256)
@@ -83,13 +84,14 @@ package struct OperatorArtifact: Sendable {
 
     private func check(_ inventory: Inventory) throws(SlotFailure) {
         if let wanted = inventory.artifact.sha256, wanted != manifest.sha256 {
-            throw SlotFailure("it has SHA-256 \(manifest.sha256.prefix(12)), spec.server.artifact.sha256 is \(wanted.prefix(12))")
+            throw SlotFailure(
+                "the binary has SHA-256 \(manifest.sha256.prefix(12)), but spec.server.artifact.sha256 is \(wanted.prefix(12))")
         }
         if let wanted = inventory.version, wanted != manifest.version {
-            throw SlotFailure("it is version \(manifest.version), spec.server.version is \(wanted)")
+            throw SlotFailure("the binary is version \(manifest.version), but spec.server.version is \(wanted)")
         }
         guard manifest.engine == inventory.engine.name else {
-            throw SlotFailure("it is engine \(manifest.engine), spec.server.engine is \(inventory.engine.name)")
+            throw SlotFailure("the binary is engine \(manifest.engine), but spec.server.engine is \(inventory.engine.name)")
         }
         // If only the hosts have keys, they check the signature.
         let keys = ReleaseKeys(inventory.artifact, folder: "")

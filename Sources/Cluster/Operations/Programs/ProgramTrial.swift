@@ -35,13 +35,15 @@ package enum ProgramTrial: Sendable {
         let configuration = "\(place)/.covey-configuration-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
         try KeyFile.write(bytes, to: configuration, mode: 0o644)
         defer { unsafe unlink(configuration) }
-        guard let answer = ask(path, ["server", "--config-file", configuration, "--check-config"]) else { return "it does not run" }
+        guard let answer = ask(path, ["server", "--config-file", configuration, "--check-config"]) else {
+            return "the binary cannot be executed"
+        }
         switch answer.outcome {
         case .exited(0), .exited(2): return nil
-        case .exited(1): return answer.line ?? "it does not say why"
+        case .exited(1): return answer.line ?? "no reason given"
         // For systemd this also means that the program could not be started.
-        case .exited(let code): return "it ended with exit code \(code) when it was asked"
-        case .killed(let signal): return "it was ended by signal \(signal) when it was asked"
+        case .exited(let code): return "the configuration check exited with code \(code)"
+        case .killed(let signal): return "the configuration check was killed by signal \(signal)"
         }
     }
 

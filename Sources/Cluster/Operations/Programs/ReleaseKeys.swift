@@ -47,7 +47,8 @@ package struct ReleaseKeys: Sendable {
         if signature.isEmpty {
             guard artifact.allowsUnsigned else {
                 throw Refusal(
-                    text: "it is not signed: covey artifact sign PROGRAM --key KEY; or spec.server.artifact.allowUnsigned: true")
+                    text: "the binary is not signed; run covey artifact sign BINARY --key KEY, or set "
+                        + "spec.server.artifact.allowUnsigned: true")
             }
             return ""
         }
@@ -55,11 +56,11 @@ package struct ReleaseKeys: Sendable {
         guard let signer = signer(of: manifest, signature) else {
             let names = keys.map(\.name)
             throw Refusal(
-                text: "no trusted key made its signature (\(names.isEmpty ? "there are none" : names.joined(separator: ", ")))"
+                text: "the signature does not match any trusted key (\(names.isEmpty ? "there are none" : names.joined(separator: ", ")))"
                     + (problems.isEmpty ? "" : "; \(problems.joined(separator: "; "))"))
         }
         if let wanted = artifact.signer, wanted != signer {
-            throw Refusal(text: "\(signer) has signed it, but spec.server.artifact.signer wants \(wanted)")
+            throw Refusal(text: "the binary is signed by \(signer), but spec.server.artifact.signer requires \(wanted)")
         }
         return signer
     }

@@ -64,7 +64,7 @@ package struct APIServers: FleetPart {
     func stop(_ names: [String], _ held: Held) async throws(FleetFailure) {
         for name in names { try await fleet.order(StopAPIServer(), held, on: name) }
         for name in names {
-            let what = "the API server on \(name) keeps running although its manifest is set aside; check the kubelet there"
+            let what = "the API server on \(name), whose manifest was moved aside (check the kubelet there), has not stopped"
             try await fleet.wait(seconds: Self.stopSeconds, what) {
                 // A host that does not answer is asked again.
                 (try? await sight(name))?.isListening == false
@@ -84,7 +84,7 @@ package struct APIServers: FleetPart {
                 }
             } catch {
                 // The cluster already serves, so a person has to look at the API server.
-                let words = (try? await sight(name))?.words ?? "its agent does not answer"
+                let words = (try? await sight(name))?.words ?? "agent unreachable"
                 throw FleetFailure(code: error.code, text: "\(error.text): \(words). On \(name): crictl ps -a --name kube-apiserver")
             }
         }

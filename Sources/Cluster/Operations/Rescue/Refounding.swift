@@ -93,7 +93,7 @@ private struct Refounding: Sendable {
 
     private func order() throws(FleetFailure) -> FoundingOrder {
         guard let founding else {
-            throw FleetFailure(code: 3, text: "the operation does not say what it was about; give it up: covey op abort")
+            throw FleetFailure(code: 3, text: "the operation's record is incomplete; abort it: covey op abort")
         }
         return founding
     }
@@ -111,7 +111,7 @@ private struct Refounding: Sendable {
             name == host || view.agents[name]?.hasData == true || old?.members.contains { $0.name == name } == true
         }
         let shown = olds.joined(separator: ", ")
-        let source = order.backup == nil ? "what \(host) had" : "the backup"
+        let source = order.backup == nil ? "the data of \(host)" : "the backup"
         // Only hosts that never had a member: on others, the old one may have to be started again as it was.
         let bare = fleet.inventory.voters.map(\.name).filter { name in
             guard held.hosts.contains(name), !isFounded, let agent = view.agents[name] else { return false }
@@ -120,19 +120,19 @@ private struct Refounding: Sendable {
         let ready = ReadyHosts()
         let apiServers = order.apiServers.filter(held.hosts.contains)
         let kubernetes = apiServers.joined(separator: ", ")
-        let stop = ProcedureStep.step("api servers", "no API server runs on \(kubernetes)") { fleet, held throws(FleetFailure) in
+        let stop = ProcedureStep.step("api servers", "stopped on \(kubernetes)") { fleet, held throws(FleetFailure) in
             if !isFounded { try await fleet.apiServers.stop(apiServers, held) }
         }
-        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) answer") { fleet, held throws(FleetFailure) in
+        let start = ProcedureStep.step("kubernetes", "the API servers on \(kubernetes) are ready") { fleet, held throws(FleetFailure) in
             try await fleet.apiServers.start(apiServers, held)
         }
         return (apiServers.isEmpty ? [] : [stop]) + [
-            .step("fence", "no server of the old cluster runs on \(shown), and none can be started") { fleet, held throws(FleetFailure) in
+            .step("fence", "old servers stopped and masked on \(shown)") { fleet, held throws(FleetFailure) in
                 if isFounded { return }
                 try await fleet.control(held, olds, [.stop, .disable, .mask])
                 for name in olds { try await fleet.waitUntilDown(name) }
             },
-            .step("data", "\(host) has made member \(order.member) of cluster \(order.cluster) out of \(source)") {
+            .step("data", "\(host) created member \(order.member) of cluster \(order.cluster) from \(source)") {
                 fleet, held throws(FleetFailure) in
                 if isFounded { return }
                 async let others: Void = ready.prepare(bare, fleet, held)
@@ -142,17 +142,17 @@ private struct Refounding: Sendable {
                 // This is the last moment before the point of no return.
                 try await Self.lookForReturned(order, fleet, held)
             },
-            .step("place", "old data is set aside on \(shown), new data is in place on \(host)") { fleet, held throws(FleetFailure) in
+            .step("place", "old data quarantined on \(shown), new data activated on \(host)") { fleet, held throws(FleetFailure) in
                 if !isFounded { try await Self.setAside(olds, order, fleet, held) }
                 try await Self.giveLedger(order, old, fleet, held)
             },
-            .step("start", "\(host) has the data, and admits no clients yet") { fleet, held throws(FleetFailure) in
+            .step("start", "\(host) is running, still closed to clients") { fleet, held throws(FleetFailure) in
                 try await Self.start(order, fleet, held)
             },
-            .step("members", "answering members are back") { fleet, held throws(FleetFailure) in
+            .step("members", "reachable members have rejoined") { fleet, held throws(FleetFailure) in
                 await Self.addOthers(order, ready.names, fleet, held)
             },
-            .step("open", "clients are admitted") { fleet, held throws(FleetFailure) in
+            .step("open", "open to clients") { fleet, held throws(FleetFailure) in
                 var ledger = try Self.ledgerThatIsThere(order, await fleet.look())
                 ledger.isClosed = false
                 ledger.generation += 1
@@ -179,7 +179,7 @@ private struct Refounding: Sendable {
     }
 
     private static func ledgerThatIsThere(_ order: FoundingOrder, _ view: Fleet.View) throws(FleetFailure) -> Ledger {
-        guard let ledger = ledger(order, view) else { throw FleetFailure(code: 4, text: "no host that answers has the new ledger") }
+        guard let ledger = ledger(order, view) else { throw FleetFailure(code: 4, text: "no reachable host has the new ledger") }
         return ledger
     }
 
@@ -200,8 +200,8 @@ private struct Refounding: Sendable {
         guard let first = returned.first else { return }
         throw FleetFailure(
             code: 4,
-            text: "\(returned.joined(separator: " and ")) came back, and may have what was thought lost. Nothing was given up yet: "
-                + "covey op abort starts the old members again, with \(first) among them")
+            text: "\(returned.joined(separator: " and ")) came back online and may have data that was presumed lost. Nothing has "
+                + "been discarded yet: covey op abort restarts the old members, including \(first)")
     }
 
     private static func setAside(
@@ -210,7 +210,8 @@ private struct Refounding: Sendable {
         // An earlier attempt may already have put the new data in place, and then it must not be set aside.
         let isInPlace = try await fleet.order(MakeData(order), held, on: order.host, seconds: patience).facts.bool == true
         for name in hosts where name != order.host || !isInPlace {
-            fleet.events.tell(name, "data: \(try await fleet.setAside(held, name, order.backup == nil ? "recovered" : "restored"))")
+            fleet.events.tell(
+                name, "data quarantined: \(try await fleet.setAside(held, name, order.backup == nil ? "recovered" : "restored"))")
         }
         try await fleet.order(PutDataInPlace(order), held, on: order.host)
     }
@@ -247,7 +248,7 @@ private struct Refounding: Sendable {
             do throws(PKIError) {
                 ledger.replaced.append(
                     try Succession.replaced(order.ended, by: order.token, cluster: fleet.cluster, at: now, fleet.identity.toAgents))
-            } catch { throw FleetFailure(code: 4, text: "the end of the old cluster cannot be signed: \(error)") }
+            } catch { throw FleetFailure(code: 4, text: "cannot sign the record that retires the old cluster: \(error)") }
         }
         ledger.take(fleet.inventory)
         return ledger
@@ -269,12 +270,12 @@ private struct Refounding: Sendable {
         try await fleet.render(held, [name])
         try await fleet.control(held, [name], [.unmask, .enable, .start])
         let host = try fleet.host(name)
-        try await fleet.wait(seconds: patience, "\(name) does not serve", of: name) {
+        try await fleet.wait(seconds: patience, "\(name) is not healthy", of: name) {
             await fleet.members([host])[name]?.isHealthy == true
         }
         let proven = try await fleet.founding.prove(ledger, [name])
         guard proven.memberIDs == [name: hex16(order.member.rawValue)] else {
-            throw FleetFailure(code: 4, text: "\(name) is not the only member, or not the one that was made: \(proven.memberIDs)")
+            throw FleetFailure(code: 4, text: "\(name) is not the only member, or has an unexpected member ID: \(proven.memberIDs)")
         }
     }
 
@@ -282,7 +283,7 @@ private struct Refounding: Sendable {
     private static func addOthers(_ order: FoundingOrder, _ ready: Set<String>, _ fleet: Fleet, _ held: Fleet.Held) async {
         for name in fleet.inventory.voters.map(\.name) where name != order.host && held.hosts.contains(name) {
             do throws(FleetFailure) { try await add(name, isReady: ready.contains(name), order, fleet, held) } catch {
-                fleet.events.tell(name, "is not back: \(error.text)")
+                fleet.events.tell(name, "did not rejoin: \(error.text)")
                 // A learner that never arrives would block the next one.
                 do throws(FleetFailure) { try await fleet.membership.takeBack(held) } catch { fleet.events.tell(name, error.text) }
             }
@@ -310,12 +311,13 @@ private struct Refounding: Sendable {
         let views = await fleet.members(fleet.inventory.hosts.filter(ledger.has))
         let revision = views.values.compactMap(\.facts?.revision).max().map { " at revision \($0)" } ?? ""
         fleet.events.tell(
-            "\(fleet.cluster) serves\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose \((count - 1) / 2). "
-                + "Earlier watches are told to start again")
+            "\(fleet.cluster) is serving\(revision): \(count) \(count == 1 ? "voter" : "voters"), can lose "
+                + "\((count - 1) / 2). Existing watches must be restarted")
         let missing = fleet.inventory.voters.filter { !ledger.has($0) }.map(\.name)
         guard !missing.isEmpty else { return }
         fleet.events.tell(
-            "not back: \(missing.joined(separator: ", ")); once they can be reached, with old data or none: covey apply -f "
+            "not rejoined: \(missing.joined(separator: ", ")); when they are reachable again, with or without their old "
+                + "data, run: covey apply -f "
                 + fleet.file.path
         )
     }
@@ -328,18 +330,18 @@ private struct Refounding: Sendable {
         let view = await fleet.look()
         guard Self.ledger(founding, view) == nil else {
             throw FleetFailure(
-                code: 3, text: "the new data is in place, which cannot be undone automatically; to continue: covey op resume")
+                code: 3, text: "the new data is already active, which cannot be undone automatically; to continue: covey op resume")
         }
         if held.hosts.contains(founding.host) { try await fleet.order(LeaveData(founding), held, on: founding.host) }
         let members = view.ledger?.members.map(\.name) ?? []
         let names = held.hosts.filter { members.contains($0) }
         if !names.isEmpty {
             try await fleet.control(held, names, [.unmask, .enable, .start])
-            fleet.events.tell("the members on \(names.joined(separator: ", ")) are started again, with the data they had")
+            fleet.events.tell("restarted the members on \(names.joined(separator: ", ")) with their previous data")
         }
         let apiServers = founding.apiServers.filter(held.hosts.contains)
         for name in apiServers { try await fleet.order(StartAPIServer(), held, on: name) }
-        if !apiServers.isEmpty { fleet.events.tell("the API servers on \(apiServers.joined(separator: ", ")) are started again") }
+        if !apiServers.isEmpty { fleet.events.tell("restarted the API servers on \(apiServers.joined(separator: ", "))") }
     }
 }
 

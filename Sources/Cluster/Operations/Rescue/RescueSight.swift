@@ -15,7 +15,7 @@ package struct RescueSight: FleetPart {
         do throws(FleetFailure) {
             // The agent has to read the whole log, which may be long.
             guard let remains = Remains(try await fleet.ask(MemberRemains(), of: host, seconds: 300)) else {
-                return .failure(FleetFailure(text: "what its agent says cannot be read: another version runs there"))
+                return .failure(FleetFailure(text: "cannot decode the agent's response; it may run a different version"))
             }
             return .success(remains)
         } catch { return .failure(error) }
@@ -33,15 +33,15 @@ package struct RescueSight: FleetPart {
             if agent.hasData {
                 switch await remains(name) {
                 case .success(let remains): witness.remains = remains
-                case .failure(let error): witness.trouble = error.text.replacing("the agent of \(name): ", with: "")
+                case .failure(let error): witness.trouble = error.text.replacing("agent on \(name): ", with: "")
                 }
             } else {
                 // A server that runs without its files has no data either.
                 witness.isRunning = false
-                witness.trouble = "its data is gone"
+                witness.trouble = "data directory is missing"
             }
             if let unit, !witness.isRunning, witness.trouble.isEmpty {
-                witness.trouble = "its server is \(unit.isMasked ? "masked" : unit.words)\(unit.said)"
+                witness.trouble = "the server is \(unit.isMasked ? "masked" : unit.words)\(unit.said)"
             }
             return witness
         }
@@ -53,20 +53,20 @@ package struct RescueSight: FleetPart {
         guard let backup = founding.backup else { return }
         let host = founding.host
         guard var offset = try await fleet.order(ReceiveBackup(founding), held, on: host).facts.uint64 else {
-            throw FleetFailure(text: "\(host) does not say how much of \(backup.path) it has")
+            throw FleetFailure(text: "\(host) did not report how much of \(backup.path) it has received")
         }
         guard offset < backup.bytes else { return }
         let file = try FilePieces(backup.path)
         // One round for each piece, and more for pieces that were lost.
         var rounds = 4 * (backup.bytes / UInt64(FilePieces.pieceBytes) + 2)
         while offset < backup.bytes {
-            guard rounds > 0 else { throw FleetFailure(text: "\(host) does not take \(backup.path)") }
+            guard rounds > 0 else { throw FleetFailure(text: "the upload of \(backup.path) to \(host) is not making progress") }
             rounds -= 1
             let piece = AgentPB.UploadArtifactRequest(
                 header: held.header(cluster, "upload"), sha256: backup.sha256, offset: offset, data: try file.read(at: offset))
             let answer: AgentPB.UploadArtifactResponse = try await agents.call(host, RPC.Agent.uploadArtifact, piece, seconds: 30)
             offset = answer.received
-            try fleet.goOn(before: "\(backup.path) is on \(host)")
+            try fleet.goOn(before: "completing the upload of \(backup.path) to \(host)")
         }
     }
 }

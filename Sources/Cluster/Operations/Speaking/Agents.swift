@@ -96,7 +96,7 @@ package struct Agents: Sendable {
         var options = CallOptions(deadline: .after(.seconds(seconds)), endpoint: endpoint)
         // Every step first checks what is already done, so calls may be repeated.
         options.isSafe = isSafe ?? true
-        let question = questions.begin("the agent of \(host)")
+        let question = questions.begin("the agent on \(host)")
         defer { questions.end(question) }
         let isStep = isStep ?? Self.changing.contains(method.path)
         do throws(ClientError) {
@@ -110,10 +110,11 @@ package struct Agents: Sendable {
             let detail = error.detail.isEmpty ? "" : " (\(error.detail))"
             // The lines of another host's message are indented to set them apart.
             let message = error.message.replacing("\n", with: "\n  ")
-            let remedy = error.isCertificateExpired ? "; its identity, or this one, has expired: \(AgentIdentity.wayBack(host))" : ""
+            let remedy =
+                error.isCertificateExpired ? "; the agent's certificate or this machine's has expired: \(AgentIdentity.wayBack(host))" : ""
             throw FleetFailure(
                 code: error.code.number == AgentCode.programRefused.rawValue ? 3 : 1,
-                text: "the agent of \(host): \(message)\(detail)\(remedy)",
+                text: "agent on \(host): \(message)\(detail)\(remedy)",
                 isLate: error.code == .deadlineExceeded && error.detail.isEmpty, isRefusal: error.code == .failedPrecondition)
         }
     }

@@ -33,13 +33,13 @@ package struct BootstrapProof {
             if let proven, proven != seen {
                 throw Failure(
                     description:
-                        "\(host.name) sees another cluster (\(seen.clusterID)) than the others (\(proven.clusterID))")
+                        "\(host.name) reports a different cluster ID (\(seen.clusterID)) than the other members (\(proven.clusterID))")
             }
             proven = seen
         }
-        guard let proven else { throw Failure(description: "there is no member to ask") }
+        guard let proven else { throw Failure(description: "there is no member to query") }
         if !ledger.clusterID.isEmpty && proven.clusterID != ledger.clusterID {
-            throw Failure(description: "cluster \(proven.clusterID) answers, the ledger says \(ledger.clusterID)")
+            throw Failure(description: "the members report cluster ID \(proven.clusterID), but the ledger has \(ledger.clusterID)")
         }
         if withCanary {
             var revision: Int64 = 0
@@ -65,7 +65,7 @@ package struct BootstrapProof {
                     .joined(separator: ",")
             }
             throw Failure(
-                description: "\(host.name) knows the members \(shown(urls)), the ledger has \(shown(expected))")
+                description: "\(host.name) lists the members \(shown(urls)), but the ledger has \(shown(expected))")
         }
         return Proven(clusterID: hexadecimal(answer["header"]?["cluster_id"]), memberIDs: ids)
     }
@@ -77,11 +77,11 @@ package struct BootstrapProof {
         _ = try await ask(host, "/v3/kv/put", .object([.init("key", key), .init("value", value)]))
         let read = try await ask(host, "/v3/kv/range", .object([.init("key", key)]))
         guard read["kvs"]?.array?.first?["value"] == value else {
-            throw Failure(description: "\(host.name) does not have what was written through it a moment ago")
+            throw Failure(description: "\(host.name) did not return the test key that was just written through it")
         }
         let deleted = try await ask(host, "/v3/kv/deleterange", .object([.init("key", key)]))
         guard deleted["deleted"]?.string == "1" else {
-            throw Failure(description: "\(host.name) did not delete what was written through it")
+            throw Failure(description: "\(host.name) did not delete the test key")
         }
         return Int64(deleted["header"]?["revision"]?.string ?? "") ?? 0
     }

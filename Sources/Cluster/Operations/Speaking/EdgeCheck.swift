@@ -27,7 +27,7 @@ package enum EdgeCheck {
                             return AgentPB.Handshake(failure: problem.map { $0 + resolved(edge.address) } ?? "")
                         }
                         guard let probe = probe(edge) else {
-                            return AgentPB.Handshake(failure: "there are no ports for \"\(edge.role)\"")
+                            return AgentPB.Handshake(failure: "unknown port role \"\(edge.role)\"")
                         }
                         do throws(HandshakeProbe.Failure) {
                             let shown = try probe.shakePatiently(
@@ -56,8 +56,8 @@ extension EdgeCheck {
             for found in try SocketAddress.resolve(host: address, port: "0").map(\.host) where !known.contains(found) {
                 known.append(found)
             }
-            return " (\(address) is \(known.joined(separator: ", ")) there)"
-        } catch { return " (\(address) cannot be resolved there: check DNS or /etc/hosts)" }
+            return " (\(address) resolves to \(known.joined(separator: ", ")) on that host)"
+        } catch { return " (\(address) cannot be resolved on that host: check DNS or /etc/hosts)" }
     }
 }
 
@@ -73,7 +73,7 @@ package enum PortReach {
             let descriptor = try Socket.connect(address)
             defer { close(descriptor) }
             var wish = pollfd(fd: descriptor, events: Int16(POLLOUT), revents: 0)
-            guard unsafe poll(&wish, 1, Int32(seconds * 1_000)) == 1 else { return "no answer within \(seconds) s" }
+            guard unsafe poll(&wish, 1, Int32(seconds * 1_000)) == 1 else { return "no response within \(seconds) s" }
             let code = Socket.pendingError(descriptor)
             return code == 0 || code == ECONNREFUSED ? nil : SystemError("connect", host, code: code).reason
         } catch { return error.code == ECONNREFUSED ? nil : error.reason }

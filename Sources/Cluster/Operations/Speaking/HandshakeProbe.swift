@@ -93,7 +93,7 @@ package struct HandshakeProbe: Sendable {
             }
             while wire.plain.isEmpty { try wire.exchange(session) }
         }
-        guard let shown = session.peerCertificate() else { throw Failure(description: "shows no certificate") }
+        guard let shown = session.peerCertificate() else { throw Failure(description: "presented no certificate") }
         return Met(certificate: shown, takes: session.acceptedAuthorities)
     }
 
@@ -148,7 +148,7 @@ package struct HandshakeProbe: Sendable {
             let now = Clock.monotonic()
             var wish = pollfd(fd: descriptor, events: Int16(events), revents: 0)
             guard now < end, unsafe poll(&wish, 1, Int32((end - now) / 1_000_000) + 1) == 1 else {
-                throw Failure(description: "no answer in time")
+                throw Failure(description: "handshake timed out")
             }
         }
     }

@@ -46,7 +46,7 @@ package final class OpenQuestions: Sendable {
             // These questions have been open for three seconds already, so they are printed at once.
             if !isOpen { waiting = Waiting(since: now - Waiting.silence) }
             isOpen = true
-            if let line = waiting.line("no answer yet from \(open.joined(separator: ", "))", at: now) { events.tell(line) }
+            if let line = waiting.line("no response yet from \(open.joined(separator: ", "))", at: now) { events.tell(line) }
         }
     }
 }

@@ -19,8 +19,8 @@ extension Output {
     private static let lastProblem = Mutex("")
 
     package static let option = Option(
-        "output", .text, default: "table", shorthand: "o", "table or json.", choices: ["table", "json"],
-        check: { ["table", "json"].contains($0) ? nil : "allowed are table and json" })
+        "output", .text, default: "table", shorthand: "o", "Output format: table or json.", choices: ["table", "json"],
+        check: { ["table", "json"].contains($0) ? nil : "must be table or json" })
 
     package static func document(_ json: JSONValue) { document(PrettyJSON.text(json)) }
 

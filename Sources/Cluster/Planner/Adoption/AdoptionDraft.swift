@@ -98,7 +98,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         addresses(member)
         guard let process = member.process else {
             unknown.append(
-                "\(name): \(member.problem). Without a look at its host nobody knows its unit, data folder and certificates: see --through")
+                "\(name): \(member.problem). Its unit, data directory and certificates are unknown: see --remote-shell")
             return
         }
         if !process.problem.isEmpty { unknown.append("\(name): \(process.problem)") }

@@ -19,21 +19,23 @@ import Primitives
 extension Verb {
     static let adopt = Verb(
         Command(
-            "adopt", "ENDPOINT...", "take a running cluster of etcd into care, as it is and without a restart",
+            "adopt", "ENDPOINT...", "start managing a running etcd cluster, without restarting it",
             description: """
-                Asks the members who they are and their hosts what runs there, writes the inventory that describes the cluster, and shows
-                what it would do. With --yes hosts get agents beside their members, which keep running under their own units: health,
-                certificates, backups and replacement are looked after from then on. `covey migrate --to covey` is the next step, whenever
-                you like. The hosts need the package, and you root's ssh or --through. A cluster without TLS is taken as it is, and
-                needs no --cacert, --cert and --key; every status says that it is open.
-                Exit codes: 0 done or possible, 1 failed, 2 usage, 3 not possible as it is, 4 stopped midway.
+                Inspects the members and their hosts, writes an inventory that describes the cluster, and shows what it would do.
+                With --yes, it enrolls an agent on each host. The members keep running under their own units, and Covey manages
+                health checks, certificates, backups and member replacement. You can run `covey migrate --to covey` at any later time.
+                The hosts need the Covey package, and you need root ssh access or --remote-shell. A cluster without TLS needs no
+                --cacert, --cert or --key; its status will warn that it is unencrypted.
+                Exit codes: 0 done or possible, 1 failed, 2 usage error, 3 cannot be adopted in its current state, 4 stopped midway.
                 """,
             options: Options.usual + [
-                Option("name", .text, default: "main", "What the cluster is to be called; of an inventory that is there, its name counts."),
-                Option("cacert", .text, "The authority that the members' certificates for clients are checked by."),
-                Option("cert", .text, "A client's certificate; with users switched on, that of root."), Option("key", .text, "Its key."),
-                Option("through", .text, "A command that runs programs on a host instead of ssh. HOST in it stands for the member's name."),
-                Option("yes", .bool, "Do it."),
+                Option("name", .text, default: "main", "Name for the cluster. Ignored if the inventory file already exists."),
+                Option("cacert", .text, "CA bundle that verifies the members' server certificates."),
+                Option("cert", .text, "Client certificate. If authentication is enabled, it must be root's."),
+                Option("key", .text, "Private key of the client certificate."),
+                Option(
+                    "remote-shell", .text, "Command to use instead of ssh to reach a host. HOST in it is replaced by the member's name."),
+                Option("yes", .bool, "Adopt the cluster instead of only showing what would be done."),
             ])
     ) { typed in
         do { return try AdoptCommand(typed).run() } catch let error as FleetFailure {
@@ -59,7 +61,7 @@ private struct AdoptCommand {
         credentials = Credentials(
             trustedCA: typed.values.text("cacert"), certificate: typed.values.text("cert"), key: typed.values.text("key"))
         guard !endpoints.isEmpty else {
-            throw FleetFailure(code: 2, text: "name an endpoint of the cluster, such as https://10.0.0.11:2379")
+            throw FleetFailure(code: 2, text: "specify an endpoint of the cluster, such as https://10.0.0.11:2379")
         }
         // http:// is for members that have no certificates.
         if !endpoints.allSatisfy({ $0.hasPrefix("http://") }) { try needCredentials() }
@@ -70,25 +72,25 @@ private struct AdoptCommand {
         guard missing.isEmpty else {
             throw FleetFailure(
                 code: 2,
-                text: "\(missing.map { "--" + $0 }.joined(separator: ", ")): members with TLS know their clients by certificates, and "
-                    + "this machine needs one; give what etcdctl is given. Without TLS the endpoints begin with http://")
+                text: "missing \(missing.map { "--" + $0 }.joined(separator: ", ")): a TLS cluster requires a client certificate; "
+                    + "pass the same files as to etcdctl. For a cluster without TLS, use http:// endpoints")
         }
     }
 
     func run() throws -> Int32 {
         let there = KeyFile.exists(path) ? try InventoryFile.read(path).inventory : nil
         let name = there?.name ?? values.text("name")
-        guard isPlainName(name) else { throw FleetFailure(code: 2, text: "\"\(name)\" is no name of a cluster") }
+        guard isPlainName(name) else { throw FleetFailure(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let draft = AdoptionDraft(name, try members())
         if draft.clientsUseTLS { try needCredentials() }
         let inventory = try there ?? written(draft)
         show(draft, inventory, isOwn: there != nil)
         guard draft.refusals.isEmpty else {
-            Output.problem("the cluster cannot be taken into care as it is. Nothing was changed on any host.", of: "adopt")
+            Output.problem("the cluster cannot be adopted in its current state. Nothing was changed on any host.", of: "adopt")
             return 3
         }
         guard values.bool("yes") else {
-            Output.data("Nothing was changed on any host. Correct \(path) if you like, then type the same again with --yes.\n")
+            Output.data("Nothing was changed on any host. Review \(path), then run the same command with --yes.\n")
             return 0
         }
         return try takeIntoCare(draft)
@@ -106,17 +108,17 @@ private struct AdoptCommand {
         }
         let found = try answers.takeAll()?.first?.get() ?? []
         client.close()
-        let door = HostDoor(through: values.text("through"))
+        let door = HostDoor(through: values.text("remote-shell"))
         return found.map { member in
             var seen = AdoptionDraft.Member(
                 name: member.name, peerURLs: member.peerURLs, clientURLs: member.clientURLs, isLearner: member.isLearner)
             do {
                 let host = Inventory.Host(name: member.name, address: seen.address, clientPort: 0, peerPort: 0)
-                let answer = try door.ask(host, ["adopt", "look"], .object([]))
+                let answer = try door.ask(host, ["adopt", "inspect"], .object([]))
                 let processes = (answer["processes"]?.array ?? []).compactMap { EtcdProcess($0) }
                 // Several may share a host; without a name etcd is called default.
                 seen.process = processes.first { ($0.settings["name"] ?? "default") == member.name }
-                if seen.process == nil { seen.problem = "no server of that name runs on \(seen.address)" }
+                if seen.process == nil { seen.problem = "no etcd process with that name is running on \(seen.address)" }
             } catch { seen.problem = (error as? FleetFailure)?.text ?? "\(error)" }
             return seen
         }
@@ -130,11 +132,13 @@ private struct AdoptCommand {
         do throws(InventoryFile.Failure) { inventory = try InventoryFile.parse(Array(draft.text.utf8), path).inventory } catch {
             let reasons = draft.refusals + error.lines
             throw FleetFailure(
-                code: 3, text: "no inventory describes this cluster:\n" + reasons.map { "  \($0)\n" }.joined() + "Nothing was changed.")
+                code: 3,
+                text: "cannot generate a valid inventory for this cluster:\n" + reasons.map { "  \($0)\n" }.joined()
+                    + "Nothing was changed.")
         }
         // A draft has no hooks of its own, so these could only have been injected by a value that a host reported.
         guard inventory.hooks.isEmpty else {
-            throw FleetFailure(code: 3, text: "what the hosts report would add hooks to the inventory. Nothing was changed.")
+            throw FleetFailure(code: 3, text: "values reported by the hosts would inject hooks into the inventory. Nothing was changed.")
         }
         // What is refused may never become one: nothing is left behind that looks like a cluster.
         if draft.refusals.isEmpty { try KeyFile.write(Array(draft.text.utf8), to: path, mode: 0o644) }
@@ -155,11 +159,11 @@ private struct AdoptCommand {
                 "remarks": list(draft.remarks),
             ])
         }
-        Output.data(isOwn ? "\(path) is there already, and is what counts\n" : "\(path):\n\n\(draft.text)\n")
+        Output.data(isOwn ? "using the existing inventory \(path)\n" : "\(path):\n\n\(draft.text)\n")
         let rows = inventory.hosts.map { host in
             host.role == .spare
-                ? [host.name, host.clientURL, "-", "an agent; it has no member"]
-                : [host.name, host.clientURL, host.unit ?? "?", "an agent beside it; the member is not touched"]
+                ? [host.name, host.clientURL, "-", "enroll an agent (spare host, no member)"]
+                : [host.name, host.clientURL, host.unit ?? "?", "enroll an agent; the member is not touched"]
         }
         Output.data(Columns.text([["HOST", "ENDPOINT", "RUN BY", "WHAT IS DONE"]] + rows))
         for (mark, lines) in [("!", draft.refusals), ("?", draft.unknown), ("-", draft.remarks)] {
@@ -174,11 +178,12 @@ private struct AdoptCommand {
         let inventory = file.inventory
         if let unknown = inventory.voters.first(where: { $0.unit == nil }), inventory.engine.program != nil {
             throw FleetFailure(
-                code: 3, text: "nobody knows which service runs the member of \(unknown.name): write unit: NAME.service at it in \(path)")
+                code: 3,
+                text: "cannot determine which service runs the member on \(unknown.name): set unit: NAME.service for that host in \(path)")
         }
         let command = FleetCommand(name: "adopt", words: [], values: values, file: file)
         if !inventory.clientCA.isNone { try keepCredentials(command.folder) }
-        let door = HostDoor(through: values.text("through"))
+        let door = HostDoor(through: values.text("remote-shell"))
         let data = [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
         for host in inventory.voters {
             let files = (draft.certificates[host.name] ?? [:]).sorted { $0.key < $1.key }
@@ -190,16 +195,17 @@ private struct AdoptCommand {
                     .init("data", .array(data.map { .string($0) })),
                 ]))
         }
-        let enrolled = try EnrollCommand(file: file, folder: command.folder, hosts: [], through: values.text("through"), release: "").run()
+        let enrolled = try EnrollCommand(file: file, folder: command.folder, hosts: [], through: values.text("remote-shell"), release: "")
+            .run()
         guard enrolled == 0 else { return enrolled }
         return command.run { _, fleet throws(FleetFailure) in
-            try await fleet.wait(seconds: 30, "not all agents answer") {
+            try await fleet.wait(seconds: 30, "not all agents are reachable") {
                 await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster).count == fleet.inventory.hosts.count
             }
             try await fleet.carryOut(Adoption())
             let isPod = fleet.inventory.voters.contains(where: \.isOnlyWatched)
-            let next = isPod ? "docs/kubernetes.md, Moving in" : "covey migrate --to covey"
-            fleet.events.tell("under care, as it is: covey status; to walk it onto Covey: \(next)")
+            let next = isPod ? "see docs/kubernetes.md" : "covey migrate --to covey"
+            fleet.events.tell("cluster adopted; check it: covey status. To migrate it to Covey: \(next)")
             return 0
         }
     }

@@ -18,18 +18,18 @@ extension Verb {
             "audit", Options.inventory,
             "show who did what to the cluster, from where, and with what result",
             description: """
-                Each record contains the hash of the one before it. With --verify all records are checked here, and compared with what
-                this machine saw the last time. The first record that is wrong is named.
-                Exit codes: 0 all records are right, 1 one is not, or a host could not be asked.
+                Each record contains the hash of the previous one. --verify checks the whole chain on this machine, compares it with
+                the last verification, and reports the first invalid record.
+                Exit codes: 0 all records are valid, 1 a record is invalid or a host is unreachable.
                 """,
             options: Options.usual + [
-                Option("verify", .bool, "Check the chains instead of showing records."),
+                Option("verify", .bool, "Verify the hash chains instead of showing records."),
                 Option("host", .text, "This host only."),
                 Option("op", .text, "Records of this operation only."),
                 Option("last", .unsigned(bits: 32), default: "50", "How many of the newest records to show for each host, at most 1000."),
                 Option(
                     "dir", .text,
-                    "Read audit-*.log from this folder instead of asking agents. On a host it is /var/lib/covey-agent/NAME/audit."),
+                    "Read audit-*.log from this directory instead of querying agents. On a host, it is /var/lib/covey-agent/NAME/audit."),
             ]),
         pointless: [.beside("verify", "op", "last"), .beside("dir", "host")],
         alone: { typed in
@@ -58,7 +58,7 @@ private struct AuditCommand {
 
     func run(folder: String) -> Int32 {
         guard !AuditReading.segments(folder).isEmpty else {
-            Output.problem("\(folder) holds no audit log (audit-*.log)", of: "audit")
+            Output.problem("\(folder) contains no audit log (audit-*.log)", of: "audit")
             return 1
         }
         do throws(PKIError) {
@@ -130,7 +130,7 @@ private struct AuditCommand {
                 text("phase"), text("result") + reason(record.json),
             ])
         }
-        Output.data(rows.count == 1 ? "nothing is recorded\n" : Columns.text(rows))
+        Output.data(rows.count == 1 ? "no audit records\n" : Columns.text(rows))
     }
 
     private func reason(_ json: JSONValue) -> String {
@@ -150,7 +150,7 @@ private struct AuditCommand {
     }
 
     private func verify(_ fleet: Fleet, _ names: [String]) async -> Int32 {
-        guard let folder = fleet.identity.folder else { unreachable("audits are an operator's") }
+        guard let folder = fleet.identity.folder else { unreachable("only operators verify audit logs") }
         let memory = AuditMemory(folder)
         var found: [Found] = []
         for name in names {
@@ -169,7 +169,7 @@ private struct AuditCommand {
         guard anew.broken == nil, let before = memory.anchor(host) else { return Found(host: host, chain: chain) }
         return Found(
             host: host, chain: anew,
-            news: "the log begins anew: the host was enrolled again, and \(before.record + 1) records that were seen before are gone")
+            news: "the log was restarted: the host was enrolled again, and \(before.record + 1) previously verified records are gone")
     }
 
     private func read(_ fleet: Fleet, _ host: String, _ anchor: AuditChain.Anchor?) async throws(FleetFailure) -> AuditChain {
@@ -215,9 +215,9 @@ private struct AuditCommand {
                 Output.data("\(found.host)  NOT READ  \(failure)\n")
             } else if let broken = chain.broken {
                 Output.data("\(found.host)  BROKEN  \(broken)\n")
-                Output.data("  the records before it are intact; keep the files as they are, and find out who was root there\n")
+                Output.data("  earlier records are intact; preserve the files, and investigate who had root access to that host\n")
             } else if chain.first == nil {
-                Output.data("\(found.host)  intact  nothing is recorded yet\n")
+                Output.data("\(found.host)  intact  no records yet\n")
             } else {
                 let begin = chain.first.map { $0 > 0 ? ", from record \($0) on" : "" } ?? ""
                 Output.data("\(found.host)  intact  \(chain.count) records\(begin), the last one \(chain.head?.prefix(12) ?? "")\n")

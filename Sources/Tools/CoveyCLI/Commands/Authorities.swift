@@ -8,7 +8,7 @@ import Protobuf
 
 extension Verb {
     static let listAuthorities = Verb.onFleet(
-        Command("ls", Options.inventory, "show the cluster's authorities, and the hosts that issue in their name", options: Options.usual)
+        Command("ls", Options.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs", options: Options.usual)
     ) { command, fleet in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
         let authorities = command.authorityRows(fleet, seen)
@@ -19,10 +19,10 @@ extension Verb {
     static let distributeAuthorities = Verb.onFleet(
         Command(
             "distribute", Options.inventory,
-            "give an issuing authority to each holder that the inventory names, and take it from others",
+            "install intermediate CAs on the hosts that the inventory names, and remove them from other hosts",
             description: """
-                Each holder makes its own key, and the operator's authority certifies it. The authorities' own keys never leave this
-                machine. Every `covey apply` that changes something does this, too.
+                Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.
+                Every `covey apply` that changes something also does this.
                 """, options: Options.usual)
     ) { _, fleet throws(FleetFailure) in
         guard fleet.identity.authorities != nil else { throw OperatorGrant.isElsewhere }
@@ -43,17 +43,17 @@ extension FleetCommand {
         }
         func add(_ host: String, _ role: String, _ end: Int64?, _ place: String) {
             list.add(
-                ["  issued by \(host) for \(role)s", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
+                ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
                 ["holder": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
         }
         for role in HeldAuthority.allCases {
             let files = AuthorityRole(rawValue: role.rawValue)?.settings(inventory).files
             if let own = fleet.identity.authorities?.own(role) {
-                add(own.certificate, files.map { "external, \($0.key)" } ?? "the operator's")
+                add(own.certificate, files.map { "external, \($0.key)" } ?? "on this machine")
             } else {
                 // The command reported unreadable files when it began.
                 for trusted in (try? Certificate.chain(pem: fleet.identity.authorities?.bundle(role) ?? [])) ?? [] {
-                    add(trusted, "not here")
+                    add(trusted, "not on this machine")
                 }
             }
             for host in inventory.hosts {
@@ -63,10 +63,10 @@ extension FleetCommand {
                     add(
                         host.name, role.rawValue, held.notAfter,
                         isHolder
-                            ? fleet.holders.isGood(held, role) ? "on \(host.name)" : "on \(host.name), of another authority"
-                            : "on \(host.name), which is not a holder")
+                            ? fleet.holders.isGood(held, role) ? "on \(host.name)" : "on \(host.name), signed by another CA"
+                            : "on \(host.name), which should not have it")
                 } else if isHolder {
-                    let why = seen[host.name] == nil ? "its agent does not answer" : "run: covey ca distribute"
+                    let why = seen[host.name] == nil ? "agent unreachable" : "run: covey ca distribute"
                     add(host.name, role.rawValue, nil, "missing, \(why)")
                 }
             }

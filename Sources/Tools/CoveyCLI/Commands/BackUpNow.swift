@@ -11,9 +11,9 @@ import Primitives
 extension Verb {
     static let backUpNow = Verb.onFleet(
         Command(
-            "now", Options.inventory, "take a full backup, and wait until a trial restore has proven it",
+            "now", Options.inventory, "take a full backup, and wait until a trial restore has verified it",
             options: Options.usual + [
-                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues if this command gives up.")
+                Option("timeout", .duration, default: "1h0m0s", "How long to wait. The backup continues after the timeout.")
             ]
         )
     ) { command, fleet throws(FleetFailure) in
@@ -28,10 +28,10 @@ extension Verb {
                 throw FleetFailure(code: 3, text: error.text)
             }
         }
-        fleet.events.tell(taker, "takes a backup")
+        fleet.events.tell(taker, "taking a backup")
         let news = BackupNews(before)
         try await fleet.wait(
-            seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not proven", every: .milliseconds(500)
+            seconds: Int(command.values.duration("timeout") / GoDuration.second), "the backup is not verified", every: .milliseconds(500)
         ) {
             // An agent may briefly not answer; it is asked again.
             guard let json = try? await fleet.ask(AskForBackups(), of: taker), let report = BackupReport(json) else { return false }
@@ -59,13 +59,13 @@ extension Fleet {
     /// The host whose turn it is, and the state of its backups.
     fileprivate func backupTaker() async throws(FleetFailure) -> (host: String, report: BackupReport) {
         guard inventory.backup != nil else {
-            throw FleetFailure(code: 3, text: "the inventory names no target for backups; add one: spec.backup.targets")
+            throw FleetFailure(code: 3, text: "the inventory has no backup target; add one to spec.backup.targets")
         }
-        var last = "no agent answers"
+        var last = "no agent is reachable"
         for host in inventory.hosts {
             do throws(FleetFailure) {
                 guard let report = BackupReport(try await ask(AskForBackups(), of: host.name)) else {
-                    last = "no host takes backups yet; if the inventory has just been given targets: covey apply"
+                    last = "no host is taking backups yet; if you have just added targets to the inventory, run: covey apply"
                     continue
                 }
                 if report.isTaking { return (host.name, report) }

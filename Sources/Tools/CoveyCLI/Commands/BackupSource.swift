@@ -38,18 +38,19 @@ struct BackupSource {
         }
         let (wanted, known) = (values.text("target"), inventory?.backup?.targets ?? [])
         guard !known.isEmpty else {
-            throw Unclear(description: "the inventory names no target (spec.backup.targets); give one: --target PLACE")
+            throw Unclear(description: "the inventory has no backup target (spec.backup.targets); specify one: --target LOCATION")
         }
         targets = wanted.isEmpty ? known : known.filter { $0.name == wanted }
         guard !targets.isEmpty else {
             let names = known.map(\.name).joined(separator: ", ")
-            throw Unclear(description: "\(wanted) is neither a target of the inventory (\(names)) nor a place: \(TargetSettings.allowed)")
+            throw Unclear(
+                description: "\(wanted) is neither a target in the inventory (\(names)) nor a valid location: \(TargetSettings.allowed)")
         }
     }
 
     /// Opens the first target that answers and has backups.
     func open() throws -> (BackupArchive, BackupArchive.Contents) {
-        var last: any Error = Unclear(description: "there is no target")
+        var last: any Error = Unclear(description: "no backup target is configured")
         for settings in targets {
             do {
                 let archive = BackupArchive(try Targets.open(settings))
@@ -79,7 +80,7 @@ struct BackupSource {
             guard let word else { return try usually(contents) }
             return try contents.chain(.backup(try contents.find(word).name))
         }
-        if let word { throw Unclear(description: "--at and --revision choose the backup themselves; leave \(word) out") }
+        if let word { throw Unclear(description: "--at and --revision select the backup automatically; omit \(word)") }
         return try contents.chain(wish, acceptsUnverified: acceptsUnverified)
     }
 
@@ -88,7 +89,7 @@ struct BackupSource {
         guard !text.isEmpty else { return revision > 0 ? .revision(revision) : nil }
         guard let moment = Moment.parse(text) else {
             throw Unclear(
-                description: "\"\(text)\" is not a time; write it with its zone: 2026-12-18T14:03:20Z, or 2026-12-18T15:03:20+01:00")
+                description: "\"\(text)\" is not a valid time; include the time zone: 2026-12-18T14:03:20Z, or 2026-12-18T15:03:20+01:00")
         }
         return .moment(moment)
     }
@@ -97,17 +98,18 @@ struct BackupSource {
 extension Options {
     static let backupPlace = [
         Option(
-            "target", .text, "The target: its name in the inventory, or a place: /FOLDER, s3://BUCKET/PREFIX, sftp://USER@HOST/PATH."),
-        Option("endpoint", .text, "Address of the S3-compatible store, https://HOST:PORT. Not needed for Amazon's."),
+            "target", .text,
+            "Backup target: a name from the inventory, or a location: /DIRECTORY, s3://BUCKET/PREFIX, sftp://USER@HOST/PATH."),
+        Option("endpoint", .text, "Address of the S3-compatible store, https://HOST:PORT. Not needed for Amazon S3."),
         Option("region", .text, default: "us-east-1", "The region of the bucket."),
-        Option("trusted-ca", .text, "File with the authorities that the store's certificate is checked against."),
-        Option("credentials", .text, "File with the credentials, when --target is a place."),
+        Option("trusted-ca", .text, "CA bundle that verifies the store's certificate."),
+        Option("credentials", .text, "Credentials file, when --target is a location."),
     ]
     static let backupIdentity = Option(
-        "identity", .text, shorthand: "i", "File with the private key that opens backups, as `age-keygen` writes it.")
+        "identity", .text, shorthand: "i", "Identity file that decrypts backups, as written by `age-keygen`.")
     static let backupMoment = [
-        Option("at", .text, "The data as it was at this time, for example 2026-12-18T14:03:20Z."),
-        Option("revision", .integer(bits: 64), "The data as it was at this revision."),
-        Option("accept-unverified", .bool, "Accept a backup that no trial restore has proven yet."),
+        Option("at", .text, "Recover the data as of this point in time, for example 2026-12-18T14:03:20Z."),
+        Option("revision", .integer(bits: 64), "Recover the data as of this revision."),
+        Option("accept-unverified", .bool, "Accept a backup that has not been verified by a trial restore."),
     ]
 }

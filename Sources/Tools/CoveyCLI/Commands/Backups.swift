@@ -16,7 +16,7 @@ import Protobuf
 
 extension Verb {
     static let listBackups = onTargets(
-        Command("ls", "", "list backups, and up to when changes are saved", options: place)
+        Command("ls", "", "list backups and the latest point in time that can be restored", options: place)
     ) { try $0.list() }
 
     static let getBackup = onTargets(
@@ -31,7 +31,7 @@ extension Verb {
                 Options.backupIdentity, Option("key", .text, "Print this key."),
                 Option("prefix", .text, "Print all keys with this prefix."),
                 Option("to", .text, "Write everything to this snapshot file instead of printing keys."),
-                Option("inventory", .bool, "Print only the inventory that the cluster had."), scratch,
+                Option("inventory", .bool, "Print only the inventory stored in the backup."), scratch,
             ] + Options.backupMoment),
         pointless: [
             .beside("to", "key", "prefix", "scratch"), .beside("at", "revision"), .beside("key", "prefix"),
@@ -41,22 +41,23 @@ extension Verb {
 
     static let verifyBackup = onTargets(
         Command(
-            "verify", "[BACKUP]", "prove a backup: start a member on it, and compare it with what the cluster recorded",
-            description: "With a recipient's key, on any machine. The cluster does the same with each backup it takes.",
+            "verify", "[BACKUP]", "verify a backup: start a member from it, and compare its data with the recorded hash",
+            description:
+                "Works on any machine that has a decryption key. The cluster verifies each backup in the same way when it takes it.",
             options: place + [Options.backupIdentity, scratch])
     ) { try $0.verify() }
 
     static let pruneBackups = onTargets(
         Command(
-            "prune", "", "remove backups that the inventory's retention no longer keeps",
+            "prune", "", "remove backups that are outside the inventory's retention policy",
             description: "The host that takes backups also does this, after each verified backup.",
             options: place + [Option("dry-run", .bool, "Only show what would be removed.")])
     ) { try $0.prune() }
 
     private static let place =
         [Option("file", .text, default: "cluster.yaml", shorthand: "f", "The inventory that names the targets.")] + Options.backupPlace
-        + [Option("cluster", .text, "Only backups of this cluster, when --target is a place.")]
-    private static let scratch = Option("scratch", .text, default: "/var/tmp", "Folder with space for a temporary copy of the data.")
+        + [Option("cluster", .text, "Only backups of this cluster, when --target is a location.")]
+    private static let scratch = Option("scratch", .text, default: "/var/tmp", "Directory with space for a temporary copy of the data.")
 
     private static func onTargets(
         _ definition: Command, pointless: [Pointless] = [], _ act: @escaping @Sendable (BackupDesk) throws -> Int32
@@ -92,7 +93,7 @@ private struct BackupDesk {
     // MARK: ls
 
     func list() throws -> Int32 {
-        var listing = Listing(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "OPENED BY", "TARGET"])
+        var listing = Listing(["BACKUP", "TAKEN", "KEYS", "SIZE", "STATE", "READABLE BY", "TARGET"])
         var lines: [String] = []
         for settings in targets {
             let contents = try BackupArchive(Targets.open(settings)).contents(of: cluster)
@@ -111,7 +112,7 @@ private struct BackupDesk {
                 let last = chain.segments.last?.complete
                 lines.append(
                     "\(settings.name): \(history.cluster) can be restored to any revision up to \(chain.revision ?? 0)"
-                        + ([until, last].compactMap { $0 }.max().map { ", any moment up to \($0)" } ?? ""))
+                        + ([until, last].compactMap { $0 }.max().map { ", or any point in time up to \($0)" } ?? ""))
             }
             lines += contents.unreadable.map { "\(settings.name): \($0)" }
             for name in contents.incomplete { lines.append("\(settings.name): \(name.short) is being taken, or was interrupted") }
@@ -154,7 +155,7 @@ private struct BackupDesk {
                     "moment": .string("\(restored.moment)"),
                 ])
             }
-            Output.error("\(path): \(chain.base.name.history.cluster) at revision \(restored.revision), of \(restored.moment)\n")
+            Output.error("\(path): \(chain.base.name.history.cluster) at revision \(restored.revision), as of \(restored.moment)\n")
             return 0
         }
         return try inScratch { path in
@@ -201,7 +202,9 @@ private struct BackupDesk {
         let (archive, contents) = try source.open()
         let manifest = try contents.find(command.words.first ?? "latest")
         let identities = try source.identities()
-        guard let program = MemberProcess.ownProgram() else { throw Unclear(description: "cannot find this program in /proc") }
+        guard let program = MemberProcess.ownProgram() else {
+            throw Unclear(description: "cannot find the covey binary through /proc/self/exe")
+        }
         return try inScratch { path in
             let restored = try archive.restore(try contents.chain(.backup(manifest.name)), with: identities, to: path)
             let trial = TrialRestore(program: program, folder: path + ".trial")
@@ -219,11 +222,11 @@ private struct BackupDesk {
                 ])
             }
             Output.data(
-                "\(manifest.name.short): opened, and a member started on it: revision \(restored.revision), \(outcome.keys) keys, "
-                    + "hash \(String(outcome.hash, radix: 16))\n")
+                "\(manifest.name.short): decrypted and started a member from it: revision \(restored.revision), "
+                    + "\(outcome.keys) keys, hash \(String(outcome.hash, radix: 16))\n")
             if !isGood {
                 Output.error(
-                    "it differs: the cluster had \(manifest.facts.keys) keys, hash \(String(manifest.facts.hashKV ?? 0, radix: 16))\n"
+                    "mismatch: the cluster had \(manifest.facts.keys) keys, hash \(String(manifest.facts.hashKV ?? 0, radix: 16))\n"
                 )
             }
             return isGood ? 0 : 1
@@ -232,7 +235,9 @@ private struct BackupDesk {
 
     func prune() throws -> Int32 {
         let dryRun = command.values.bool("dry-run")
-        guard let order = inventory?.backup else { throw Unclear(description: "the inventory says what to keep; name it: -f FILE") }
+        guard let order = inventory?.backup else {
+            throw Unclear(description: "pruning needs the inventory's retention policy; specify -f FILE")
+        }
         var facts: [JSONValue] = []
         for settings in targets {
             let target = try Targets.open(settings)
@@ -248,10 +253,10 @@ private struct BackupDesk {
                 Output.data("\(settings.name): nothing removed: \(refusal)\n")
                 continue
             }
-            for name in result.backups { Output.data("\(settings.name): \(name.short)\(dryRun ? " would go" : " removed")\n") }
+            for name in result.backups { Output.data("\(settings.name): \(name.short)\(dryRun ? " would be removed" : " removed")\n") }
             Output.data(
-                "\(settings.name): \(result.backups.count) backups and \(result.segments) files with changes"
-                    + (dryRun ? " would go\n" : " removed\n")
+                "\(settings.name): \(result.backups.count) backups and \(result.segments) change files"
+                    + (dryRun ? " would be removed\n" : " removed\n")
             )
         }
         if command.values.asJSON { Output.json(["isDryRun": .bool(dryRun), "targets": .array(facts)]) }

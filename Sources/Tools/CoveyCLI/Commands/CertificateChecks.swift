@@ -36,12 +36,12 @@ extension FleetCommand {
             let held = agent.authorities.first { $0.name == role.rawValue }
             let isGood = fleet.holders.isGood(held, role)
             let lack = held.map {
-                $0.problem.isEmpty ? "its issuing authority was certified by another one" : "its issuing authority \($0.problem)"
+                $0.problem.isEmpty ? "the intermediate CA was signed by a different root CA" : "the intermediate CA \($0.problem)"
             }
             checks.append(
                 AgentPB.Check(
                     name: "certs.holder.\(role.rawValue)", verdict: isGood ? .pass : .warn,
-                    evidence: isGood ? "holds an issuing authority" : lack ?? "should hold an issuing authority and does not",
+                    evidence: isGood ? "holds an intermediate CA" : lack ?? "the intermediate CA is missing",
                     remedy: isGood ? "" : "covey ca distribute -f \(file.path)"))
         }
         return checks
@@ -78,9 +78,9 @@ extension FleetCommand {
                 guard let left = fleet.identity.authorities?.own(role).map({ $0.certificate.notAfter - now }) else { return nil }
                 let remedy =
                     role == .agent
-                    ? "before it ends: move agent-ca.crt and agent-ca.key out of \(fleet.authorities.folder.pki), "
-                        + "type `covey agent release` on each host, then covey enroll HOST --release TOKEN"
-                    : "certificates end with it: plan for another cluster, or an authority of your own that lives longer (mode: files)"
+                    ? "before it expires: move agent-ca.crt and agent-ca.key out of \(fleet.authorities.folder.pki), run "
+                        + "`covey agent release` on each host, then covey enroll HOST --release TOKEN"
+                    : "all its certificates expire with it: plan for a new cluster, or provide a longer-lived CA (mode: files)"
                 return AgentPB.Check(
                     name: "certs.ca.\(role.rawValue)", verdict: left > warning ? .pass : .warn,
                     evidence: "valid for \(CertificateNews.span(left))", remedy: left > warning ? "" : remedy)

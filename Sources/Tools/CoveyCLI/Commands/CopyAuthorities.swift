@@ -15,27 +15,28 @@ import Primitives
 extension Verb {
     static let exportAuthorities = onThisMachine(
         Command(
-            "export", Options.inventory, "write the cluster's authorities and their keys to one encrypted file",
+            "export", Options.inventory, "write the cluster's CA certificates and keys to one encrypted file",
             description: """
-                Whoever can open the file can control the cluster as this machine can, after `covey ca import`. Without --to, the file is
-                encrypted for those who can open the cluster's backups. Other tools open it, too: age -d -i KEY FILE | tar x
+                Anyone who can decrypt the file gets full control of the cluster with `covey ca import`.
+                Without --to, the file is encrypted to the backup recipients. Standard tools can also decrypt it:
+                age -d -i KEY FILE | tar x
                 """,
             options: Options.usual + [
-                Option("to", .list, "Public keys (age1...) whose owners can open the file, as `age-keygen` prints them."),
+                Option("to", .list, "Public keys (age1...) to encrypt the file to, as printed by `age-keygen`."),
                 Option("output-file", .text, "The file to write. Default: NAME-authorities.tar.age."),
             ])
     ) { command throws(FleetFailure) in try command.exportAuthorities() }
 
     static let importAuthorities = onThisMachine(
         Command(
-            "import", "FILE", "take over the authorities that `covey ca export` wrote on another machine",
+            "import", "FILE", "import the CAs that `covey ca export` wrote on another machine",
             description: """
-                Also reads the authorities.tar.age of a backup. Nothing that is already here is replaced. From then on, manage the cluster
-                from only one of the two machines: neither knows which certificates the other has issued, so it could not revoke them.
+                Also reads the authorities.tar.age file of a backup. Existing CAs are never overwritten. Afterwards, manage the
+                cluster from only one of the two machines: neither can revoke certificates that the other has issued.
                 """,
             options: Options.usual + [
                 Option(
-                    "identity", .text, shorthand: "i", "File with the private key that opens it, as `age-keygen` writes it.", required: true
+                    "identity", .text, shorthand: "i", "Identity file that decrypts it, as written by `age-keygen`.", required: true
                 )
             ])
     ) { command throws(FleetFailure) in try command.importAuthorities() }
@@ -61,17 +62,18 @@ extension FleetCommand {
         var recipients: [Recipient] = []
         for text in values.list("to") {
             guard let one = Recipient(text) else {
-                throw FleetFailure(code: 2, text: "\"\(text)\" is not a public key; `age-keygen` prints one: age1 and 58 more letters")
+                throw FleetFailure(
+                    code: 2, text: "\"\(text)\" is not a public key; expected age1 followed by 58 characters, as printed by `age-keygen`")
             }
             recipients.append(one)
         }
         if recipients.isEmpty { recipients = (inventory.backup?.recipients ?? []).compactMap { Recipient($0) } }
         guard !recipients.isEmpty else {
             throw FleetFailure(
-                code: 2, text: "say with --to who can open the file: age-keygen -o key.txt makes a key and prints its public half")
+                code: 2, text: "specify a recipient with --to; `age-keygen -o key.txt` generates a key and prints its public key")
         }
         let path = values.text("output-file").isEmpty ? "\(inventory.name)-authorities.tar.age" : values.text("output-file")
-        guard !KeyFile.exists(path) else { throw FleetFailure(code: 3, text: "\(path) exists already, and is not replaced") }
+        guard !KeyFile.exists(path) else { throw FleetFailure(code: 3, text: "\(path) already exists and will not be overwritten") }
         do throws(PKIError) {
             let files = try AuthorityArchive.files(of: folder)
             try KeyFile.write(AuthorityArchive.sealed(files, to: recipients), to: path, mode: 0o600)
@@ -81,12 +83,14 @@ extension FleetCommand {
         } else {
             Output.data("\(path)\n")
         }
-        Output.error("The authorities of \(inventory.name), sealed to \(recipients.map(\.description).joined(separator: ", ")).\n")
+        Output.error("Exported the CAs of \(inventory.name), encrypted to \(recipients.map(\.description).joined(separator: ", ")).\n")
         Output.error("On another machine, with the inventory: covey ca import \(path) --identity KEY\n")
     }
 
     fileprivate func importAuthorities() throws(FleetFailure) {
-        guard let path = words.first, words.count == 1 else { throw FleetFailure(code: 2, text: "name one file, made by covey ca export") }
+        guard let path = words.first, words.count == 1 else {
+            throw FleetFailure(code: 2, text: "specify one file written by covey ca export")
+        }
         let identities: [AgeIdentity]
         do throws(AgeIdentity.FileProblem) { identities = try AgeIdentity.load(values.text("identity")) } catch {
             throw FleetFailure(code: 2, text: "\(error)")
@@ -95,6 +99,7 @@ extension FleetCommand {
             let archive = try AuthorityArchive(sealed: try KeyFile.read(path).bytes, identities, source: path)
             try archive.place(in: folder, of: inventory.name)
         } catch { throw FleetFailure(code: 3, text: "\(error). Nothing was changed") }
-        Output.error("\(folder.pki) has the authorities of \(inventory.name). The next command makes certificates for this machine\n")
+        Output.error(
+            "Imported the CAs of \(inventory.name) into \(folder.pki). The next command will issue certificates for this machine\n")
     }
 }

@@ -8,19 +8,19 @@ extension Verb {
     static let decommission = Verb.onFleet(
         Command(
             "decommission", "[HOST]",
-            "take a host out of the cluster, or end the cluster. Data is set aside, not deleted",
+            "remove a host from the cluster, or shut down the whole cluster. Data is quarantined, not deleted",
             options: Options.usual + Options.leaving + [
-                Option("cluster", .bool, "End the whole cluster."),
+                Option("cluster", .bool, "Decommission the whole cluster."),
                 Option("confirm", .text, "The cluster's name, to confirm."),
             ]),
         pointless: [
             .without("cluster", "confirm"),
-            .beside("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "budget", "override", "reason"),
+            .beside("cluster", "attest-dead", "accept-even", "dry-run", "confirm-plan", "catch-up-timeout", "override", "reason"),
         ]
     ) { command, fleet throws(FleetFailure) in
         if command.values.bool("cluster") {
             guard command.values.text("confirm") == fleet.cluster else {
-                throw FleetFailure(code: 2, text: "this ends the cluster; confirm it: --confirm \(fleet.cluster)")
+                throw FleetFailure(code: 2, text: "this permanently shuts down the cluster; to confirm, add --confirm \(fleet.cluster)")
             }
             try await fleet.hold("decommission", ["--cluster"], needsAll: true) { held throws(FleetFailure) in
                 try await fleet.endCluster(held)
@@ -28,12 +28,12 @@ extension Verb {
             return 0
         }
         guard let name = command.words.first, command.words.count == 1 else {
-            throw FleetFailure(code: 2, text: "name a host, or use --cluster")
+            throw FleetFailure(code: 2, text: "specify a host, or use --cluster")
         }
         if await fleet.look().ledger?.members.contains(where: { $0.name == name }) == true {
             return try await command.changeMembers(fleet, removing: [name])
         }
-        throw FleetFailure(code: 3, text: "\(name) is not a member; nothing of the cluster runs there")
+        throw FleetFailure(code: 3, text: "\(name) is not a member, so there is nothing to decommission")
     }
 }
 
@@ -45,7 +45,7 @@ extension Fleet {
         for name in names.filter({ !leader.contains($0) }) + leader {
             try await control(held, [name], [.stop, .disable, .mask])
             try await waitUntilDown(name)
-            events.tell(name, "stopped; data: \(try await setAside(held, name, "retired"))")
+            events.tell(name, "stopped; data quarantined: \(try await setAside(held, name, "retired"))")
         }
         for name in held.hosts {
             let request = AgentPB.WriteLedgerRequest(header: held.header(cluster, "retire"))

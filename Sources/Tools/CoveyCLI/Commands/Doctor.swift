@@ -8,7 +8,7 @@ import Protobuf
 
 extension Verb {
     static let doctor = Verb.onFleet(
-        Command("doctor", Options.inventory, "list everything that is wrong and how to repair it", options: Options.usual)
+        Command("doctor", Options.inventory, "diagnose problems and show how to repair them", options: Options.usual)
     ) { command, fleet in await command.doctor(fleet) }
 }
 
@@ -27,7 +27,7 @@ extension FleetCommand {
         for member in view.ledger?.members ?? [] {
             let health = view.members[member.name]
             add(
-                member.name, "member.health", health?.isHealthy == true, health.map { $0.health.text } ?? "not asked",
+                member.name, "member.health", health?.isHealthy == true, health.map { $0.health.text } ?? "not probed",
                 "on \(member.name): journalctl -u covey-server@\(inventory.name)")
             guard let agent = view.agents[member.name] else { continue }
             found += certificateChecks(fleet, member.name, agent, now).map { (member.name, $0) }
@@ -40,7 +40,7 @@ extension FleetCommand {
                     member.name, "host.differs", false, one.sentence, one.remedy.isEmpty ? "covey apply -f \(file.path)" : one.remedy,
                     warn: true)
             }
-            if agent.differences.isEmpty { add(member.name, "host.differs", true, "as the inventory says", "") }
+            if agent.differences.isEmpty { add(member.name, "host.differs", true, "matches the inventory", "") }
             // Whose data it is the agent was asked already.
             found += agent.troubles.filter { $0.name != Trouble.foreignData.rawValue }.map { (member.name, $0) }
             let isMissed = !agent.hasData && !Trouble.isDataAway(by: agent.operation, agent.unit)
@@ -53,20 +53,20 @@ extension FleetCommand {
             if let check = identityCheck(host, agent, now) { found.append((host, check)) }
             if let operation = agent.operation, operation.state == "open" {
                 add(
-                    host, "operation", false, "\(operation.id) has not ended", "covey op resume \(operation.id)",
+                    host, "operation", false, "\(operation.id) is still open", "covey op resume \(operation.id)",
                     warn: true)
             }
             for slot in agent.slots where slot.isUsed {
-                add(host, "slot \(slot.name)", slot.problem.isEmpty, slot.problem, "covey restart \(host), with the right program")
+                add(host, "release \(slot.name)", slot.problem.isEmpty, slot.problem, "covey restart \(host), with the correct binary")
             }
             add(
                 host, "slot.runs", agent.slot.isEmpty || agent.slot == agent.runningSlot || agent.unit?.active != "active",
-                "the member runs \(agent.runningSlot), and is started with \(agent.slot) next", "covey restart \(host)", warn: true)
+                "the member runs \(agent.runningSlot), but will start with \(agent.slot) next", "covey restart \(host)", warn: true)
             if let file = agent.file {
                 if !file.problem.isEmpty {
                     add(host, "inventory.file", false, file.problem, "covey validate \(file.path), on \(host)")
                 } else if !file.isConducting && !file.isSettled {
-                    let remedy = file.needsOperator ? "what it says" : "covey status"
+                    let remedy = file.needsOperator ? "follow the instructions in the message" : "covey status"
                     add(host, "inventory.file", false, "\(file.path): \(file.news)", remedy, warn: true)
                 } else {
                     add(host, "inventory.file", true, file.news, "")

@@ -6,15 +6,15 @@ import Operations
 
 extension Verb {
     static let environment = Verb.onInventory(
-        Command("env", Options.inventory, "print variables for etcdctl", options: Options.usual)
+        Command("env", Options.inventory, "print environment variables for etcdctl", options: Options.usual)
     ) { command in
         FleetAuthorities.renewOperator(command.folder, command.inventory)
         guard command.inventory.clientCA.isNone || KeyFile.exists(command.folder.client + "/client.crt") else {
             return command.reported { () throws(FleetFailure) in
                 throw FleetFailure(
                     code: 3,
-                    text: "this machine has no certificate for cluster \(command.inventory.name) (\(command.folder.client)). "
-                        + "To work on the cluster from here: covey operator request NAME")
+                    text: "this machine has no certificate for cluster \(command.inventory.name) (\(command.folder.client)). To "
+                        + "manage the cluster from here: covey operator request NAME")
             }
         }
         let environment = ClientEnvironment(command.inventory, command.folder)

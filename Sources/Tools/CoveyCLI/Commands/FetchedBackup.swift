@@ -70,7 +70,7 @@ struct BackupFetch {
             try enrolment?.wait()
             throw error
         }
-        let changes = restored.changes == 0 ? "" : ", with \(restored.changes) changes after it"
+        let changes = restored.changes == 0 ? "" : ", plus \(restored.changes) later changes"
         let backup = FetchedBackup(
             path: path, title: "\(name) of \(archive.target.title)\(changes)", moment: restored.moment, token: Self.token(files))
         events.tell("fetched \(backup.title)  \(EventLines.seconds(Clock.monotonic() - began))")
@@ -97,11 +97,11 @@ struct BackupFetch {
         guard let archive = AuthorityArchive(files) else {
             let why =
                 files.contains { $0.name == BundledFile.sealedAuthorities }
-                ? "the authorities in it are sealed to other keys than this one" : "the backup contains no authorities"
-            return events.tell("\(why): new ones are made, and every client needs new certificates")
+                ? "the CAs in the backup are encrypted to a different key" : "the backup contains no CAs"
+            return events.tell("\(why): new CAs will be created, and every client will need new certificates")
         }
         try archive.place(in: folder, of: command.inventory.name)
-        events.tell("restored the authorities of \(command.inventory.name) from it, to \(folder.pki)")
+        events.tell("restored the CAs of \(command.inventory.name) from the backup to \(folder.pki)")
     }
 
     /// Nil when this command enrolls nobody.
@@ -119,18 +119,18 @@ struct BackupFetch {
         guard !strangers.isEmpty else { return }
         let names = strangers.map(\.name)
         let order = EnrollCommand(
-            file: command.file, folder: folder, hosts: names, through: command.values.text("through"), release: "")
+            file: command.file, folder: folder, hosts: names, through: command.values.text("remote-shell"), release: "")
         do throws(FleetFailure) { _ = try order.run() } catch {
             throw FleetFailure(
                 code: error.code,
-                text: "\(error.text)\n"
-                    + "not all of \(names.joined(separator: ", ")) could be enrolled; leave out who is not there, or: covey enroll")
+                text: "\(error.text)\nnot all of \(names.joined(separator: ", ")) could be enrolled; remove unreachable hosts from "
+                    + "the inventory, or run: covey enroll")
         }
         // The agents have only just been started.
         let end = Clock.monotonic() + Self.agentNanoseconds
         while let silent = strangers.first(where: { !isOurs($0) }) {
             guard Clock.monotonic() < end else {
-                throw FleetFailure(text: "the agent of \(silent.name) does not answer; on that host: journalctl -u covey-agent")
+                throw FleetFailure(text: "the agent on \(silent.name) is unreachable; on that host, run: journalctl -u covey-agent")
             }
             usleep(100_000)
         }

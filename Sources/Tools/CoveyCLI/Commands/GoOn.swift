@@ -10,7 +10,7 @@ import Protobuf
 extension Verb {
     static let resumeOperation = Verb.onFleet(
         Command(
-            "resume", "[ID]", "continue an operation that stopped",
+            "resume", "[ID]", "resume an interrupted operation",
             options: Options.usual + Options.membership + [Options.soak, Options.confirm])
     ) { command, fleet throws(FleetFailure) in
         let own = command.file
@@ -19,14 +19,15 @@ extension Verb {
         if let binary = fleet.inventory.artifact.file, binary != own.inventory.artifact.file {
             throw FleetFailure(
                 code: 3,
-                text: "according to the hosts, \(operation.id) installs \(binary), which \(own.path) does not name. Nothing was changed.\n"
-                    + "If that is right, set spec.server.artifact.file to it and resume again; otherwise: covey op abort \(operation.id)")
+                text: "according to the hosts, \(operation.id) installs \(binary), which \(own.path) does not specify. Nothing was "
+                    + "changed.\nIf that is correct, set spec.server.artifact.file to it and resume again; otherwise: covey op "
+                    + "abort \(operation.id)")
         }
         return try await command.goOn(operation, fleet)
     }
 
     static let abortOperation = Verb.onFleet(
-        Command("abort", "[ID]", "give up an operation, and undo what can be undone", options: Options.usual + [Options.confirm])
+        Command("abort", "[ID]", "abort an operation, and roll back what can be rolled back", options: Options.usual + [Options.confirm])
     ) { command, fleet throws(FleetFailure) in
         let (operation, _, fleet) = try await command.opened(fleet)
         return try await fleet.giveUp(operation)
@@ -47,7 +48,9 @@ extension FleetCommand {
         do throws(InventoryFile.Failure) {
             inventory = try InventoryFile.parse(Array(operation.inventory.utf8), "the inventory of \(operation.id)").inventory
         } catch { throw FleetFailure(code: 3, text: error.description) }
-        fleet.events.tell("\(operation.id) was begun with another inventory than \(file.path); the other one is used, except for its hooks")
+        fleet.events.tell(
+            "\(operation.id) was started with an inventory that differs from \(file.path); using the original inventory, except "
+                + "for its hooks")
         let theirs = InventoryFile(path: file.path, inventory: inventory, warnings: [])
         let command = FleetCommand(name: name, words: words, values: values, file: theirs)
         return (operation, command, try Fleet(fleet, theirs, operation.inventory, command.folder))
@@ -67,15 +70,15 @@ extension FleetCommand {
         try confirm(
             "Only \(witnesses.keys.first ?? "one host") has a record of the open operation \(operation.id): "
                 + ([operation.kind] + operation.arguments).joined(separator: " ")
-                + "\nActing on it may stop the servers and quarantine the data of \(atRisk.joined(separator: ", ")). "
-                + "Continue only if you know who began it.\n")
+                + "\nActing on it may stop the servers and quarantine the data of \(atRisk.joined(separator: ", ")). Continue "
+                + "only if you know who started it.\n")
     }
 
     fileprivate func goOn(_ operation: AgentPB.Operation, _ fleet: Fleet) async throws(FleetFailure) -> Int32 {
         let recorded = operation.arguments
         guard ClusterChange.kinds.contains(operation.kind) else {
             guard !values.bool("dry-run") else {
-                throw FleetFailure(code: 2, text: "--dry-run shows plans, but a \(operation.kind) has none")
+                throw FleetFailure(code: 2, text: "--dry-run is not supported when resuming a \(operation.kind) operation")
             }
             let overrides = try overrides()
             let arguments = overrides.gates.isEmpty ? recorded : recorded.words + overrides.arguments
@@ -108,7 +111,7 @@ extension Fleet {
             }
         }
         await release(held, "aborted", "by \(held.operation.owner)", isGivenUp: true)
-        events.tell("operation \(operation.id) was given up")
+        events.tell("operation \(operation.id) was aborted")
         return 0
     }
 }

@@ -7,7 +7,7 @@ import Operations
 extension Verb {
     static let validate = Verb.local(
         Command(
-            "validate", Options.inventory, "check an inventory and list everything that is wrong with it",
+            "validate", Options.inventory, "validate an inventory and list all errors",
             options: [Options.localFile])
     ) { file, values in
         let inventory = file.inventory
@@ -32,8 +32,8 @@ extension Verb {
 
     static let firstInventory = Verb(
         Command(
-            "init", "[ADDRESS...]", "print an inventory to begin with",
-            description: "Without addresses: three members on this machine. With -o json it is the same inventory in JSON.",
+            "init", "[ADDRESS...]", "print a starter inventory",
+            description: "Without addresses, it describes three members on this machine. With -o json, it is printed as JSON.",
             options: [Option("name", .text, default: "main", "The cluster's name.")])
     ) { typed in
         let first = FirstInventory(name: typed.values.text("name"), addresses: typed.words)

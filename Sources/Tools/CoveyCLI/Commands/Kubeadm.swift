@@ -15,8 +15,8 @@ extension Verb {
             options: Options.usual + [
                 Option(
                     "output-dir", .text, default: "kubeadm-etcd",
-                    "Folder for ca.crt and apiserver-etcd-client.*"),
-                Option("skip-check", .bool, "Skip the checks that kubeadm will make: this machine cannot reach the members."),
+                    "Directory for ca.crt and apiserver-etcd-client.*"),
+                Option("skip-check", .bool, "Skip kubeadm's preflight checks, for example if this machine cannot reach the members."),
             ])
     ) { command in
         kubeadm(command.inventory, command.folder, command.values.text("output-dir"), asks: !command.values.bool("skip-check"))
@@ -27,8 +27,9 @@ extension Verb {
         // New authorities would not fit any existing cluster.
         guard FleetAuthorities.areHere(folder) || isLocal(inventory, folder) else {
             Output.problem(
-                "there is no cluster \(inventory.name) in \(folder.root). Run it on the machine that made the cluster, with the same "
-                    + "--state-dir, or make it first: covey \(inventory.supervisor == .processes ? "up" : "apply")", of: "kubeadm")
+                "there is no cluster \(inventory.name) in \(folder.root). Run this on the machine that created the cluster, "
+                    + "with the same --state-dir, or create it first: covey \(inventory.supervisor == .processes ? "up" : "apply")",
+                of: "kubeadm")
             return 1
         }
         do throws(PKIError) {
@@ -57,8 +58,8 @@ extension Verb {
         }
         guard !refusals.isEmpty else { return 0 }
         Output.problem(
-            "the files are made, but kubeadm would refuse the cluster as it is now:\n" + refusals.map { "  \($0)\n" }.joined()
-                + "Run this again when all members answer, or with --skip-check if this machine cannot reach them.", of: "kubeadm")
+            "the files were written, but kubeadm would reject the cluster in its current state:\n" + refusals.map { "  \($0)\n" }.joined()
+                + "Run this again when all members are reachable, or with --skip-check if this machine cannot reach them.", of: "kubeadm")
         return 1
     }
 
@@ -98,9 +99,9 @@ extension Verb {
         guard let clients = authorities.own(.client) else {
             let reason =
                 inventory.clientCA.isNone
-                ? "has mode none: everything in Kubernetes, secrets too, would be sent without encryption. Where that is wanted, "
-                    + "kubeadm takes etcd.external.endpoints without any files"
-                : "has mode leaves: have apiserver-etcd-client.crt and .key made where the others are"
+                ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
+                    + "intended, set etcd.external.endpoints in kubeadm's configuration without any certificate files"
+                : "has mode leaves: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
         let leaf = try clients.issue(profile(now: authorities.now), for: key)
@@ -117,7 +118,7 @@ extension Verb {
     private static func byLocal(_ inventory: Inventory, _ folder: StateFolder, _ key: PrivateKey) throws(PKIError) -> Issued {
         let certificates = LocalCertificates(folder, inventory, now: Int64(Clock.wall() / 1_000_000_000))
         guard let clients = try certificates.existing(.client) else {
-            throw .library(what: folder.pki, reason: "lacks the authority for clients; covey up makes a new one at its next start")
+            throw .library(what: folder.pki, reason: "has no client CA; covey up creates a new one at its next start")
         }
         return (clients.certificate.pem, try clients.issue(profile(now: certificates.now), for: key))
     }

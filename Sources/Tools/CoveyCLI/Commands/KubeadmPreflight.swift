@@ -38,6 +38,6 @@ struct KubeadmPreflight: Sendable {
             let version = try await client.status(of: endpoint, timeout: .seconds(5)).version
             if let release = ClusterVersion(version), release >= Self.leastRelease { return nil }
             return "\(endpoint) has version \(version), but kubeadm needs \(Self.leastRelease) or later"
-        } catch { return "\(endpoint) does not answer: \(error)" }
+        } catch { return "\(endpoint) is unreachable: \(error)" }
     }
 }

@@ -12,19 +12,22 @@ import Recovery
 extension Verb {
     static let restoreControlPlane = Verb.restoring(
         Command(
-            "restore", "[BACKUP]", "restore the cluster below a Kubernetes control plane",
+            "restore", "[BACKUP]", "restore the etcd cluster of a Kubernetes control plane",
             description: """
-                Stops the API servers by setting their manifests aside, restores as `covey restore` does, puts the manifests back, and
-                waits until each API server is ready. Revisions jump ahead, so that watches and the caches of controllers start anew.
-                On a node of a stacked control plane, whose members are static pods, there is no inventory. There the command changes
-                nothing: it prints what to type on each node.
+                Stops the API servers by moving their manifests aside, restores like `covey restore`, moves the manifests back, and
+                waits until each API server is ready. The revision is bumped, so that watches restart and controllers rebuild their
+                caches.
+                A stacked control plane, whose members are static pods, has no inventory. There the command changes nothing and
+                prints the commands to run on each node.
                 """,
             options: Options.restoring + [
                 Option(
                     "manifests", .text, default: "/etc/kubernetes/manifests",
-                    "Folder with the manifests of this node, for a stacked control plane.")
+                    "Directory with this node's static pod manifests, for a stacked control plane.")
             ]),
-        pointless: Options.restoringPointless + [.beside("manifests", "file", "to", "confirm", "budget", "through", "dry-run")],
+        pointless: Options.restoringPointless + [
+            .beside("manifests", "file", "to", "confirm", "catch-up-timeout", "remote-shell", "dry-run")
+        ],
         alone: { typed in
             let folder = typed.values.text("manifests")
             let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || KeyFile.exists(typed.values.text("file"))
@@ -42,11 +45,12 @@ private struct StackedControlPlane: Sendable {
     }
 
     func printSteps(for backup: String?) -> Int32 {
-        guard let backup else { return refuse("name a backup: a snapshot file, as etcdctl snapshot save makes them") }
+        guard let backup else { return refuse("specify a backup: a snapshot file written by etcdctl snapshot save") }
         guard let apiServer = pod("kube-apiserver") else { return refuse("there is no \(folder)/kube-apiserver.yaml") }
         guard let etcd = pod("etcd") else {
-            let servers = apiServer.flags["etcd-servers"] ?? "servers that its manifest does not name"
-            return refuse("the API server here keeps its data in \(servers). Run this where the inventory of those is: -f cluster.yaml")
+            let servers = apiServer.flags["etcd-servers"] ?? "etcd servers that its manifest does not list"
+            return refuse(
+                "this node's API server stores its data in \(servers). Run this command with that cluster's inventory: -f cluster.yaml")
         }
         let facts: SnapshotFacts
         do throws(FleetFailure) { facts = try SnapshotFacts(backup) } catch { return refuse(error.text) }
@@ -56,14 +60,14 @@ private struct StackedControlPlane: Sendable {
         let members = seen?.members ?? StackedRestore.members(of: etcd)
         guard !members.isEmpty else { return refuse("\(folder)/etcd.yaml names no members (--initial-cluster)") }
         guard let bump = RevisionJump.bump(restored: facts.revision, seen: seen?.revision ?? 0) else {
-            return refuse("there are no revisions left after \(seen?.revision ?? 0)")
+            return refuse("revision \(seen?.revision ?? 0) is too close to the maximum to be bumped")
         }
         let steps = StackedRestore(
             members: members, manifests: folder, etcd: etcd, apiServer: apiServer, backup: backup,
             token: "restored-\(Hexadecimal.encode(SecureRandom.bytes(6)))", bump: bump)
         let source =
             seen == nil
-            ? "The member here does not answer, so this follows its manifest: check that all nodes are named.\n# " : ""
+            ? "The local member is unreachable, so these steps are based on its manifest: check that all nodes are listed.\n# " : ""
         if Output.isForPrograms.isMarked {
             Output.json([
                 "backup": .string(backup), "revision": .number(facts.revision), "records": .number(facts.records),
@@ -74,7 +78,7 @@ private struct StackedControlPlane: Sendable {
         Output.data(
             """
             # \(backup) holds revision \(facts.revision), \(facts.records) records. Everything written after it is lost.
-            # \(source)Nothing was changed. `covey` has to be on each node; type there, as root:
+            # \(source)Nothing was changed. `covey` must be installed on each node; run there, as root:
 
             \(steps.text)
             """)

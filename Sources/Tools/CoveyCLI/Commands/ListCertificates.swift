@@ -12,7 +12,7 @@ import Protobuf
 
 extension Verb {
     static let listCertificates = Verb.onFleet(
-        Command("ls", Options.inventory, "show certificates and how long they are valid", options: Options.usual)
+        Command("ls", Options.inventory, "list certificates and their expiry dates", options: Options.usual)
     ) { command, fleet in await command.certificates(fleet) }
 }
 
@@ -41,7 +41,7 @@ extension FleetCommand {
             guard let agent = seen[host.name] else {
                 let end = ended[host.name]
                 rows.append([
-                    host.name, end == nil ? "(its agent does not answer)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
+                    host.name, end == nil ? "(agent unreachable)" : AgentIdentity.name, end.map(UTCTime.text) ?? "-",
                     end.map(CertificateTime.left) ?? "-", "-", "-", "-",
                 ])
                 if let end { problems.append("\(host.name): \(AgentIdentity.ended(host.name, end))") }
@@ -51,7 +51,7 @@ extension FleetCommand {
                 rows.append([
                     host.name, leaf.name, UTCTime.text(leaf.notAfter), CertificateTime.left(leaf.notAfter),
                     CertificateTime.commonName(leaf.issuer), String(leaf.serial.prefix(16)),
-                    given(leaf).map { "by others, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
+                    given(leaf).map { "external, in \($0)" } ?? (agent.renewal.isEmpty ? "-" : agent.renewal),
                 ])
                 // A host that is no longer a member should have no valid certificates.
                 guard !leaf.problem.isEmpty, members.contains(host.name) else { continue }
@@ -59,7 +59,7 @@ extension FleetCommand {
                 problems.append("\(host.name): \(leaf.name) \(leaf.problem); \(remedy)")
             }
             if agent.certificates.contains(where: \.isExternal), agent.isRenewalFailing {
-                problems.append("\(host.name): what was put there was not accepted; renewal \(agent.renewal)")
+                problems.append("\(host.name): the externally issued certificates were rejected; renewal \(agent.renewal)")
             }
             if let own = agent.agentCertificate {
                 rows.append([
@@ -68,7 +68,7 @@ extension FleetCommand {
                     String(own.serial.prefix(16)), agent.agentRenewal,
                 ])
                 if !own.problem.isEmpty {
-                    problems.append("\(host.name): its agent's identity \(own.problem); \(AgentIdentity.wayBack(host.name))")
+                    problems.append("\(host.name): agent certificate \(own.problem); \(AgentIdentity.wayBack(host.name))")
                 }
             }
         }
@@ -77,7 +77,7 @@ extension FleetCommand {
                 "operator", own.name, UTCTime.text(own.leaf.notAfter), CertificateTime.left(own.leaf.notAfter),
                 CertificateTime.commonName(own.leaf.issuer),
                 String(Hexadecimal.encode(own.leaf.serial).prefix(16)),
-                fleet.identity.authorities == nil ? OperatorGrant.wayBack : "automatically, after two thirds of its life",
+                fleet.identity.authorities == nil ? OperatorGrant.wayBack : "automatically, after two thirds of its lifetime",
             ])
         }
         let authorities = authorityRows(fleet, seen)
@@ -91,7 +91,7 @@ extension FleetCommand {
         }
         Output.data(Columns.text(rows) + "\n" + authorities.text + revokedRows(fleet, seen))
         for problem in problems { Output.data("\(problem)\n") }
-        if let open = inventory.openTraffic { Output.data("There are none for a side without TLS: \(open)\n") }
+        if let open = inventory.openTraffic { Output.data("No certificates are listed for traffic without TLS: \(open)\n") }
         return 0
     }
 

@@ -8,10 +8,12 @@ import Protobuf
 
 extension Verb {
     static let listOperations = Verb.onFleet(
-        Command("ls", Options.inventory, "show the last operation, as each host knows it", options: Options.usual)
+        Command("ls", Options.inventory, "show the last operation recorded on each host", options: Options.usual)
     ) { command, fleet throws(FleetFailure) in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        guard !seen.isEmpty else { throw FleetFailure(text: "no agent answers, so operations cannot be listed; is this machine cut off?") }
+        guard !seen.isEmpty else {
+            throw FleetFailure(text: "no agent is reachable, so operations cannot be listed; check this machine's network")
+        }
         var list = Listing(["OPERATION", "KIND", "STATE", "EPOCH", "OWNER", "HOSTS"])
         let all = seen.compactMap { host, seen in seen.operation.map { (host, $0) } }
         for id in Set(all.map(\.1.id)).sorted() {
@@ -56,7 +58,7 @@ extension Fleet {
         let seen = await agents.observe(inventory.hosts.map(\.name), cluster)
         let all = seen.values.compactMap(\.operation).filter { id == nil || $0.id == id }
         guard let newest = all.max(by: { $0.epoch < $1.epoch }) else {
-            throw FleetFailure(code: 3, text: "no agent knows the operation \(id ?? "")")
+            throw FleetFailure(code: 3, text: "no agent has a record of operation \(id ?? "")")
         }
         return newest
     }
@@ -71,13 +73,13 @@ extension FleetCommand {
             if let news = operation.parsedNews {
                 let waits = news.gates.filter { $0.state == .waits }.map(\.seen) + (news.waiting.isEmpty ? [] : [news.waiting])
                 if !news.step.isEmpty { Output.data("step \(news.step)\n") }
-                for why in waits { Output.data("waits: \(why)\n") }
+                for why in waits { Output.data("waiting: \(why)\n") }
             }
         }
         var steps: [JSONValue] = []
         for (host, answer) in answers {
             guard let answer else {
-                Output.data("\(host): no answer\n")
+                Output.data("\(host): unreachable\n")
                 continue
             }
             if !answer.damage.isEmpty { Output.data("\(host): DAMAGED: \(answer.damage)\n") }

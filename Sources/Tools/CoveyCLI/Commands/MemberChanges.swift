@@ -11,21 +11,21 @@ extension Verb {
     ) { command, fleet throws(FleetFailure) in try await command.changeMembers(fleet, adding: command.words) }
 
     static let removeMembers = Verb.onFleet(
-        Command("remove", "HOST...", "remove members. Their data is set aside, not deleted", options: Options.usual + Options.leaving)
+        Command("remove", "HOST...", "remove members. Their data is quarantined, not deleted", options: Options.usual + Options.leaving)
     ) { command, fleet throws(FleetFailure) in try await command.changeMembers(fleet, removing: command.words) }
 
     static let replaceMember = Verb.onFleet(
         Command("replace", "OLD NEW", "replace a member, alive or dead, with another host", options: Options.usual + Options.membership)
     ) { command, fleet throws(FleetFailure) in
         let words = command.words
-        guard words.count == 2 else { throw FleetFailure(code: 2, text: "name two hosts: OLD NEW") }
+        guard words.count == 2 else { throw FleetFailure(code: 2, text: "specify two hosts: OLD NEW") }
         return try await command.changeMembers(fleet, adding: [words[1]], removing: [words[0]])
     }
 }
 
 extension FleetCommand {
     func changeMembers(_ fleet: Fleet, adding: [String] = [], removing: [String] = []) async throws(FleetFailure) -> Int32 {
-        guard !adding.isEmpty || !removing.isEmpty else { throw FleetFailure(code: 2, text: "which host?") }
+        guard !adding.isEmpty || !removing.isEmpty else { throw FleetFailure(code: 2, text: "specify at least one host") }
         for name in adding + removing { _ = try fleet.host(name) }
         let ledger = try await fleet.look().activeLedger()
         let current = ledger.members.map(\.name)
@@ -33,7 +33,7 @@ extension FleetCommand {
         let code = try await carryOut(ClusterChange(try wish(voters), "members", voters), fleet)
         if code == 0 && !values.bool("dry-run") && voters != inventory.voters.map(\.name).sorted() {
             fleet.events.tell(
-                "\(file.path) says otherwise: give the role voter to \(voters.joined(separator: ", ")) there, spare to the others"
+                "update \(file.path) to match: set role voter for \(voters.joined(separator: ", ")), and role spare for the other hosts"
             )
         }
         return code

@@ -8,24 +8,24 @@ import Planner
 extension Verb {
     static let migrate = Verb.onFleet(
         Command(
-            "migrate", Options.inventory, "move a cluster's members from etcd to Covey, or back",
+            "migrate", Options.inventory, "migrate a cluster's members from etcd to Covey, or back",
             description: """
-                Changes one member after the other, the leader last. Each is stopped, its data is converted in place, and it is started
-                again as the same member, with the same addresses and certificates. Its data has to match that of the others before the
-                next member is touched. A member that does not start with the new server gets the old one back. The old data is kept
-                beside the new. The inventory's `engine` setting is changed as well.
-                Exit codes: 0 done, 1 failed and undone, 3 refused and nothing changed, 4 stopped midway, 5 another operation holds the
-                cluster.
+                Migrates the members one by one, the leader last. Each is stopped, has its data converted in place, and is restarted
+                as the same member, with the same addresses and certificates. Its data must match the other members' before the next
+                one is migrated. A member that does not start with the new engine is reverted.
+                The old data is kept next to the new data. The inventory's `engine` setting is updated.
+                Exit codes: 0 done, 1 failed and rolled back, 3 refused and nothing changed, 4 stopped midway, 5 locked by another
+                operation.
                 """,
             options: Options.usual + Options.overrides + [
-                Option("to", .text, "Which server the members are to run: covey or etcd.", choices: ["covey", "etcd"]),
+                Option("to", .text, "Engine to migrate to: covey or etcd.", choices: ["covey", "etcd"]),
                 Option("dry-run", .bool, "Show what would be done on each host, and change nothing."),
                 Options.soak,
             ])
     ) { command, fleet throws(FleetFailure) in
         let engine = command.values.text("to")
         guard engine == "covey" || engine == "etcd" else {
-            throw FleetFailure(code: 2, text: "say which server the members are to run: --to covey, or --to etcd")
+            throw FleetFailure(code: 2, text: "specify the engine to migrate to: --to covey, or --to etcd")
         }
         let (file, text) = try command.file.with(engine: engine, fleet.text)
         let wanted = try Fleet(fleet, file, text)
@@ -33,7 +33,7 @@ extension Verb {
         Output.data(plan.text)
         guard !plan.isDone, !command.values.bool("dry-run") else { return 0 }
         try await wanted.carryOut(Migration(to: engine, try command.overrides()))
-        wanted.events.tell("the way back: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
+        wanted.events.tell("to revert: covey migrate --to \(engine == "covey" ? "etcd" : "covey")")
         return 0
     }
 }
@@ -64,14 +64,16 @@ private struct MigrationPlan {
             let version = view.members[host.name]?.facts?.version ?? "down"
             let now = "\(view.agents[host.name]?.engine ?? "not known") \(version)"
             let size = ByteSize.format(UInt64(clamping: view.members[host.name]?.facts?.storeBytes ?? 0))
-            let what = "stopped, \(size) of data changed in \(fleet.inventory.dataDirectory), started as the same member"
-            let turn = host.name == leader && hosts.count > 1 ? "hands over, " : ""
+            let what = "stop, convert \(size) of data in \(fleet.inventory.dataDirectory), start as the same member"
+            let turn = host.name == leader && hosts.count > 1 ? "transfer leadership, " : ""
             list.add([host.name, now, engine, behind.contains(host.name) ? turn + what : "nothing"], nil)
         }
         text = list.text
-        if hosts.count == 1 { text += "There is no other member, so nobody is served while its data is converted.\n" }
-        if hosts.count == 2 { text += "Both of the two members are needed, so nobody can write while one of them is converted.\n" }
-        for note in fit.notes { text += "Then \(note)\n" }
+        if hosts.count == 1 { text += "The cluster has only one member, so it is unavailable while the data is converted.\n" }
+        if hosts.count == 2 {
+            text += "The cluster needs both of its members for quorum, so writes are unavailable while each one is converted.\n"
+        }
+        for note in fit.notes { text += "After the migration, \(note)\n" }
     }
 
     /// Refuses when the inventory changes more than the engine, so that `covey apply` can show those changes first.
@@ -84,8 +86,8 @@ private struct MigrationPlan {
         guard let first = strange.first else { return }
         throw FleetFailure(
             code: 3,
-            text: "\(fleet.file.path) changes more than the engine: \(first) has another inventory.\nFirst apply the other "
-                + "changes with the current engine: covey apply. Nothing was changed.")
+            text: "\(fleet.file.path) changes more than the engine: it differs from the inventory on \(first).\nFirst apply the "
+                + "other changes with the current engine: covey apply. Nothing was changed.")
     }
 
     private static func fit(_ fleet: Fleet, _ ledger: Ledger) async throws(FleetFailure) -> EngineFit {

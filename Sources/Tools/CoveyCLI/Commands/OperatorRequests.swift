@@ -12,20 +12,22 @@ import Primitives
 extension Verb {
     static let requestOperator = asking(
         Command(
-            "request", "NAME", "on the new operator's machine: make keys, and print the request to certify them", options: Options.usual),
-        "say who you are: covey operator request NAME"
+            "request", "NAME", "on the new operator's machine: generate keys and print a signing request", options: Options.usual),
+        "specify your name: covey operator request NAME"
     ) { command, name in try command.request(name) }
 
     static let addOperator = asking(
         Command(
-            "add", "FILE", "on the machine with the authorities: certify a new operator, and print what they need",
+            "add", "FILE", "on the machine with the CAs: sign a new operator's request and print their certificates",
             options: Options.usual + [Option("lifetime", .duration, default: "8760h0m0s", "How long the certificate is valid.")]),
-        "give one file"
+        "specify one file"
     ) { command, path in try command.add(path, command.values.duration("lifetime") / GoDuration.second) }
 
     static let acceptOperator = asking(
-        Command("accept", "FILE", "on the new operator's machine: take what `covey operator add` printed", options: Options.usual),
-        "give one file"
+        Command(
+            "accept", "FILE", "on the new operator's machine: install the certificates that `covey operator add` printed",
+            options: Options.usual),
+        "specify one file"
     ) { command, path in try command.accept(path) }
 
     private static func asking(
@@ -52,36 +54,39 @@ extension FleetCommand {
             throw Misused(description: "\"\(name)\" is not a valid name: use letters, digits and dashes, and not root")
         }
         guard !FleetAuthorities.areHere(folder) else {
-            throw Misused(description: "this machine has the authorities of \(inventory.name) (\(folder.pki)) and needs no permission")
+            throw Misused(description: "this machine has the CAs of \(inventory.name) (\(folder.pki)), so it already has access")
         }
         let request = try OperatorGrant.request(name, inventory.name, folder)
         Output.document(request.json)
         Output.error(
-            "Send this to the person who has the authorities of \(inventory.name). They type: covey operator add FILE > \(name).grant\n")
+            "Send this to the person who has the CAs of \(inventory.name). They run: covey operator add FILE > \(name).grant\n")
         Output.error(
-            "Tell them by other means that it begins with \(Self.mark(request)), then type here: covey operator accept \(name).grant\n")
+            "Give them the fingerprint \(Self.mark(request)) over a separate channel, then run here: covey operator accept "
+                + "\(name).grant\n")
     }
 
     fileprivate func add(_ path: String, _ seconds: Int64) throws {
         guard let request = OperatorRequest(try read(path)), request.cluster == inventory.name else {
-            throw Misused(description: "\(path) is not a request to work on \(inventory.name)")
+            throw Misused(description: "\(path) is not an operator request for cluster \(inventory.name)")
         }
-        guard request.name != OperatorGrant.root, seconds > 0 else { throw Misused(description: "a name and a lifetime are needed") }
+        guard request.name != OperatorGrant.root, seconds > 0 else {
+            throw Misused(description: "the operator's name must not be root, and the lifetime must be positive")
+        }
         let authorities = try FleetAuthorities(folder, inventory)
         let grant = try OperatorGrant(request, by: authorities, seconds: seconds)
         Output.document(grant.json)
         Output.error(
             """
-            \(request.name) (\(Self.mark(request))) may do to \(inventory.name) whatever you may, except enroll hosts and let others \
-            in, until \(UTCTime.text(authorities.now + seconds)).
-            Send this back. To end it: covey operator revoke \(request.name)
+            \(request.name) (\(Self.mark(request))) has full access to \(inventory.name) until \
+            \(UTCTime.text(authorities.now + seconds)), except for enrolling hosts and adding operators.
+            Send this output back to them. To revoke access: covey operator revoke \(request.name)
 
             """)
     }
 
     fileprivate func accept(_ path: String) throws {
         guard let grant = OperatorGrant(try read(path)), grant.cluster == inventory.name else {
-            throw Misused(description: "\(path) gives no access to \(inventory.name)")
+            throw Misused(description: "\(path) is not an operator grant for cluster \(inventory.name)")
         }
         try grant.accept(folder)
         Output.error("You are now \(OperatorGrant.commonName(grant.name)) of \(inventory.name). To begin: covey status\n")

@@ -9,13 +9,13 @@ import Protobuf
 
 extension Verb {
     static let listOperators = Verb.onFleet(
-        Command("ls", "", "list operators, and until when their certificates are valid", options: Options.usual)
+        Command("ls", "", "list operators and the expiry dates of their certificates", options: Options.usual)
     ) {
         command, fleet throws(FleetFailure) in try await command.listOperators(fleet)
     }
 
     static let revokeOperator = Verb.onFleet(
-        Command("revoke", "NAME", "revoke an operator: agents and members refuse them from now on", options: Options.usual)
+        Command("revoke", "NAME", "revoke an operator's access to agents and members", options: Options.usual)
     ) { command, fleet throws(FleetFailure) in try await command.revokeOperator(fleet) }
 }
 
@@ -34,7 +34,7 @@ extension FleetCommand {
             list.add(
                 [
                     name, UTCTime.text(one.notAfter), String(one.serial.prefix(16)),
-                    ended.map { "revoked \(UTCTime.text($0))" } ?? "may work",
+                    ended.map { "revoked \(UTCTime.text($0))" } ?? "active",
                 ],
                 [
                     "name": .string(name), "notAfter": .number(one.notAfter), "serial": .string(one.serial),
@@ -47,11 +47,11 @@ extension FleetCommand {
 
     fileprivate func revokeOperator(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
         guard let name = words.first, words.count == 1 else {
-            throw FleetFailure(code: 2, text: "name an operator; see: covey operator ls")
+            throw FleetFailure(code: 2, text: "specify an operator; see: covey operator ls")
         }
         guard let authorities = fleet.identity.authorities else { throw OperatorGrant.isElsewhere }
         guard name != OperatorGrant.root else {
-            throw FleetFailure(code: 2, text: "root is the person with the authorities on this machine, and cannot be locked out from here")
+            throw FleetFailure(code: 2, text: "root is the operator that has the CAs on this machine, and cannot be revoked")
         }
         let theirs = authorities.book.all(now: authorities.now).filter { $0.owner == OperatorGrant.owner(name) }
         guard !theirs.isEmpty else { throw FleetFailure(code: 2, text: "there is no operator called \(name): covey operator ls") }
@@ -64,9 +64,12 @@ extension FleetCommand {
             missing = await fleet.revocations.spread(held)
         }
         for host in inventory.hosts.map(\.name) where missing[host] != nil {
-            fleet.events.tell(host, "still admits \(name): \(missing[host] ?? ""); when it is back: covey ca distribute -f \(file.path)")
+            fleet.events.tell(
+                host,
+                "still accepts \(name): \(missing[host] ?? ""); when the host is reachable again, run: covey ca distribute -f "
+                    + "\(file.path)")
         }
-        if missing.isEmpty { fleet.events.tell("no host admits \(name) any more") }
+        if missing.isEmpty { fleet.events.tell("revoked \(name) on all hosts") }
         return missing.isEmpty ? 0 : 1
     }
 
@@ -74,7 +77,7 @@ extension FleetCommand {
     func revokedRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> String {
         let all = fleet.revocations.known(seen)
         guard !all.isEmpty else { return "" }
-        var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "ENDS"]]
+        var rows = [["REVOKED CERTIFICATE OF", "FOR", "SERIAL", "REVOKED", "EXPIRES"]]
         for one in all.sorted(by: { ($0.revoked, $0.owner, $0.serial) < ($1.revoked, $1.owner, $1.serial) }) {
             rows.append([
                 one.owner, one.authority + "s", String(one.serial.prefix(16)), UTCTime.text(one.revoked), UTCTime.text(one.notAfter),

@@ -45,14 +45,15 @@ private struct PlanCommand {
             }
         }
         guard file.inventory.supervisor == .processes else {
-            Output.problem("\(file.path) is for several hosts; their agents are asked: covey apply --dry-run -f \(file.path)", of: "plan")
+            Output.problem(
+                "\(file.path) describes a multi-host cluster; to see its plan: covey apply --dry-run -f \(file.path)", of: "plan")
             return 3
         }
         do throws(UpCommand.Refused) {
             let ledger = KeyFile.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
             if KeyFile.exists(folder.ledger) && ledger == nil {
                 throw UpCommand.Refused(
-                    code: 3, text: "\(folder.ledger) cannot be read as a ledger; put it back from a copy")
+                    code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
             }
             do throws(LocalPlan.Refusal) {
                 let plan = try LocalPlan.decide(file.inventory, ledger, UpCommand.found(file.inventory, folder))

@@ -25,7 +25,7 @@ extension FleetCommand {
         async let ended = fleet.agents.endedIdentities(silent)
         let inventory = inventory
         let answers = await inventory.hosts.sideBySide { host -> Result<AgentPB.DescribeResponse, FleetFailure> in
-            guard seen[host.name] != nil else { return .failure(FleetFailure(text: "the agent of \(host.name) does not answer")) }
+            guard seen[host.name] != nil else { return .failure(FleetFailure(text: "the agent on \(host.name) is unreachable")) }
             let request = AgentPB.DescribeRequest(
                 cluster: inventory.name, ports: [host.clientPort, host.peerPort].map { UInt64($0) },
                 address: inventory.listenAddress ?? host.address, dataDirectory: inventory.dataDirectory,
@@ -40,18 +40,19 @@ extension FleetCommand {
             case .success(let answer): found += answer.checks.map { (host.name, judged($0, answer.syncTime)) }
             case .failure(let error):
                 let remedy =
-                    "is the host on? If so, see there: systemctl status covey-agent; if it was never enrolled: covey enroll \(host.name)"
+                    "check that the host is up, then run there: systemctl status covey-agent; if it was never enrolled: "
+                    + "covey enroll \(host.name)"
                 found.append((host.name, AgentPB.Check(name: "agent", verdict: .fail, evidence: error.text, remedy: remedy)))
             }
         }
         for (host, end) in await ended.sorted(by: { $0.key < $1.key }) {
-            let evidence = "the identity of its agent expired on \(UTCTime.text(end))"
+            let evidence = "the agent certificate expired on \(UTCTime.text(end))"
             let check = AgentPB.Check(name: "certs.agent", verdict: .fail, evidence: evidence, remedy: AgentIdentity.wayBack(host))
             found.append((host, check))
         }
         for (host, seen) in seen.sorted(by: { $0.key < $1.key }) where seen.syncTime > 0 {
             let time = "\(seen.syncTime / 1_000_000).\(seen.syncTime / 100_000 % 10) ms"
-            let own = AgentPB.Check(name: Self.memberSyncs, evidence: "its member waits for its disk: p99 \(time) in the last minute")
+            let own = AgentPB.Check(name: Self.memberSyncs, evidence: "member's WAL fsync latency: p99 \(time) in the last minute")
             found.append((host, judged(own, seen.syncTime)))
         }
         do throws(FleetFailure) { if !seen.isEmpty { try await fleet.founding.compareHosts(seen.keys.sorted()) } } catch {
@@ -70,7 +71,7 @@ extension FleetCommand {
         check.verdict = syncTime > inventory.syncTimeRefused ? .fail : syncTime > most ? .warn : .pass
         check.remedy =
             check.verdict == .pass
-            ? "" : "at most \(most / 1_000_000) ms are allowed (storage.maxFsyncP99): use a faster disk, or a separate one"
+            ? "" : "the limit is \(most / 1_000_000) ms (storage.maxFsyncP99): use a faster or dedicated disk"
         return check
     }
 

@@ -10,20 +10,20 @@ import Planner
 extension Verb {
     static let makeSigningKey = here(
         Command(
-            "key", "NAME", "make a key to sign programs with, and print how to trust it",
-            options: [Option("output-dir", .text, default: ".", "Folder for NAME.key and NAME.pub.")])
+            "key", "NAME", "generate a release signing key, and print how to trust it",
+            options: [Option("output-dir", .text, default: ".", "Directory for NAME.key and NAME.pub.")])
     ) { words, values throws(SlotFailure) in try Programs.key(words, values.text("output-dir")) }
 
     static let signProgram = here(
         Command(
-            "sign", "PROGRAM", "write PROGRAM.manifest, which describes the program, and its signature PROGRAM.manifest.sig",
-            description: "Runs PROGRAM --version to learn what it is.",
-            options: [Option("key", .text, "The private key that `covey artifact key` made.", required: true)])
+            "sign", "BINARY", "write BINARY.manifest, which describes the binary, and its signature BINARY.manifest.sig",
+            description: "Runs BINARY --version to determine its engine and version.",
+            options: [Option("key", .text, "The key that `covey artifact key` generated.", required: true)])
     ) { words, values throws(SlotFailure) in try Programs.sign(words, values) }
 
     static let verifyProgram = here(
         Command(
-            "verify", "PROGRAM", "check a program against its manifest, and the manifest's signature",
+            "verify", "BINARY", "verify a binary against its manifest, and the manifest's signature",
             description: """
                 Without --key the keys are those of the inventory and of /etc/covey/release-keys.d.
                 Exit codes: 0 valid, 1 not valid.
@@ -32,7 +32,7 @@ extension Verb {
 
     static let listPrograms = Verb.onFleet(
         Command(
-            "ls", Options.inventory, "show the installed versions on every host, and which one its member runs", options: Options.usual)
+            "ls", Options.inventory, "list the releases installed on each host, and the one its member runs", options: Options.usual)
     ) { command, fleet in await Programs.list(fleet, asJSON: command.values.asJSON) }
 
     /// A command that works without any host.
@@ -50,7 +50,7 @@ extension Verb {
 
 private enum Programs {
     private static func one(_ words: [String], _ what: String) throws(SlotFailure) -> String {
-        guard let word = words.first, words.count == 1 else { throw SlotFailure("give one \(what)") }
+        guard let word = words.first, words.count == 1 else { throw SlotFailure("specify one \(what)") }
         return word
     }
 
@@ -58,7 +58,7 @@ private enum Programs {
         let name = try one(words, "name, for example release-2026")
         guard isPlainName(name) else { throw SlotFailure("\"\(name)\" is not a valid name for a key: use letters, digits and dashes") }
         let path = "\(folder)/\(name)"
-        guard !KeyFile.exists(path + ".key") else { throw SlotFailure("\(path).key exists already; keys are not replaced") }
+        guard !KeyFile.exists(path + ".key") else { throw SlotFailure("\(path).key already exists; keys are never overwritten") }
         do throws(PKIError) {
             let key = try PrivateKey.generate(.ed25519)
             let line = try PublicKeyText.text(key)
@@ -66,7 +66,7 @@ private enum Programs {
             try KeyFile.write(key.pem, to: path + ".key", mode: 0o600)
             try KeyFile.write(Array("\(line)\n".utf8), to: path + ".pub", mode: 0o644)
             Output.error(
-                "\(path).key makes signatures: keep it where programs are built, not on hosts. Trust it in the inventory, or with\n")
+                "\(path).key is the signing key: keep it on the build machine, not on hosts. Trust it in the inventory, or with\n")
             Output.error("/etc/covey/release-keys.d/\(name).pub on every host:\n")
             if Output.isForPrograms.isMarked {
                 Output.json(["name": .string(name), "publicKey": .string(line), "file": .string(path + ".key")])
@@ -78,7 +78,7 @@ private enum Programs {
     }
 
     static func sign(_ words: [String], _ values: OptionValues) throws(SlotFailure) -> Int32 {
-        let path = try one(words, "program")
+        let path = try one(words, "binary")
         let manifest = try OperatorArtifact.describe(path)
         do throws(PKIError) {
             let key = try PrivateKey.load(values.text("key"), mustBePrivate: true)
@@ -97,7 +97,7 @@ private enum Programs {
     }
 
     static func verify(_ words: [String], _ values: OptionValues) throws(SlotFailure) -> Int32 {
-        let artifact = try OperatorArtifact(try one(words, "program"))
+        let artifact = try OperatorArtifact(try one(words, "binary"))
         guard !artifact.signature.isEmpty else { throw SlotFailure("\(artifact.path) is not signed") }
         var keys: [(String, PrivateKey)] = []
         do throws(PKIError) {
@@ -106,13 +106,13 @@ private enum Programs {
         if keys.isEmpty {
             let file: InventoryFile
             do throws(InventoryFile.Failure) { file = try InventoryFile.read(values.text("file")) } catch {
-                throw SlotFailure("there are no keys to check with; give --key FILE, or an inventory with -f: \(error)")
+                throw SlotFailure("no keys to verify with; specify --key FILE, or an inventory with -f: \(error)")
             }
             keys = ReleaseKeys(file.inventory.artifact, folder: "/etc/covey/release-keys.d").keys.map { ($0.name, $0.key) }
         }
         guard let signer = keys.first(where: { DetachedSignature.holds($0.1, artifact.text, artifact.signature) }) else {
             throw SlotFailure(
-                "\(artifact.path): its signature was made by none of the keys \(keys.map(\.0).joined(separator: ", "))")
+                "\(artifact.path): the signature does not match any of the keys \(keys.map(\.0).joined(separator: ", "))")
         }
         tell(artifact.manifest, signer: signer.0)
         Output.error("valid: signed by \(signer.0)\n")
@@ -131,17 +131,17 @@ private enum Programs {
 
     static func list(_ fleet: Fleet, asJSON: Bool) async -> Int32 {
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
-        var list = Listing(["HOST", "SLOT", "VERSION", "SHA-256", "SIGNED BY", "STATE"])
+        var list = Listing(["HOST", "RELEASE", "VERSION", "SHA-256", "SIGNED BY", "STATE"])
         for host in fleet.inventory.hosts {
             guard let agent = seen[host.name] else {
-                list.add([host.name, "-", "-", "-", "-", "no answer"], nil)
+                list.add([host.name, "-", "-", "-", "-", "unreachable"], nil)
                 continue
             }
             for slot in agent.slots {
                 var state: [String] = []
                 if slot.name == agent.runningSlot { state.append("runs") }
-                if slot.name == agent.slot && slot.name != agent.runningSlot { state.append("from the next start on") }
-                if state.isEmpty { state.append(slot.isUsed ? "before, or of another cluster" : "kept") }
+                if slot.name == agent.slot && slot.name != agent.runningSlot { state.append("active after the next restart") }
+                if state.isEmpty { state.append(slot.isUsed ? "rollback target, or used by another cluster" : "kept") }
                 if !slot.problem.isEmpty { state.append(slot.problem) }
                 list.add(
                     [
@@ -154,7 +154,7 @@ private enum Programs {
                         "isNext": .bool(slot.name == agent.slot), "problem": .string(slot.problem),
                     ])
             }
-            if agent.slots.isEmpty { list.add([host.name, "-", "-", "-", "-", "what is installed"], nil) }
+            if agent.slots.isEmpty { list.add([host.name, "-", "-", "-", "-", "no releases installed"], nil) }
         }
         if asJSON { Output.json(["slots": list.json]) } else { Output.data(list.text) }
         return seen.count == fleet.inventory.hosts.count ? 0 : 1

@@ -10,20 +10,20 @@ import Planner
 extension Verb {
     static let rebuildMember = Verb.onFleet(
         Command(
-            "rebuild", "HOST", "make a member fetch all data again, because its host was reinstalled or its data is bad",
+            "rebuild", "HOST", "resync a member from the others, after its host was reinstalled or its data was corrupted",
             description: """
-                The old member is removed, its data is set aside, and a new member is added with the same name and address. Until it has
-                all data, the cluster has one voter less: the plan says how many failures it can survive then.
+                The old member is removed, its data is quarantined, and a new member is added with the same name and address.
+                Until it has caught up, the cluster has one voter fewer; the plan shows how many failures it can tolerate meanwhile.
                 """, options: Options.usual + Options.membership)
     ) { command, fleet throws(FleetFailure) in
         guard let name = command.words.first, command.words.count == 1 else {
-            throw FleetFailure(code: 2, text: "name one host")
+            throw FleetFailure(code: 2, text: "specify one host")
         }
         _ = try fleet.host(name)
         let ledger = try await fleet.look().activeLedger()
         guard let member = ledger.members.first(where: { $0.name == name }) else {
             throw FleetFailure(
-                code: 3, text: "\(name) is not a member, so it has nothing to rebuild; to make it one: covey member add \(name)")
+                code: 3, text: "\(name) is not a member, so it cannot be rebuilt; to add it: covey member add \(name)")
         }
         let voters = ledger.members.map(\.name).sorted()
         var wish = try command.wish(voters)
@@ -40,13 +40,13 @@ extension FleetCommand {
         let named = values.option("rebuild") == nil ? [] : values.list("rebuild")
         var agreed = lost.filter { named.contains($0.name) }
         if agreed.isEmpty, let first = lost.first, StandardStreams.isTerminal(0), values.option("rebuild") != nil {
-            let finding = "\(first.name) was member \(first.id) and has no data: its host was reinstalled, or its disk is new.\n"
+            let finding = "\(first.name) was member \(first.id) but has no data: the host was reinstalled, or its disk was replaced.\n"
             if values.bool("dry-run") {
-                Output.error(finding + "This is what would be done if you agree that it fetches all data from the others.\n")
+                Output.error(finding + "The following plan assumes that you agree to resync it from the other members.\n")
                 agreed = [first]
             } else {
                 Output.error(
-                    finding + "Should it fetch all data from the others? Until it has, the cluster has one voter fewer. [y/N] ")
+                    finding + "Resync it from the other members? Until it has caught up, the cluster has one voter fewer. [y/N] ")
                 // This blocks on purpose: nothing else may happen before there is an answer.
                 if ["y", "yes"].contains(readLine()?.lowercased()) { agreed = [first] }
             }

@@ -12,17 +12,17 @@ import Recovery
 extension Verb {
     static let applyRecovery = Verb.onFleet(
         Command(
-            "apply", "PLAN", "continue with the data of the member that the plan names. The others fetch it from there",
+            "apply", "PLAN", "rebuild the cluster from the data of the member that the recovery plan selected",
             description: """
-                Asks for the cluster's name first. All old data is set aside, old members can never join again, and revisions jump ahead,
-                so that every watch starts anew. Clients are let in when the other members are back.
+                Prompts for the cluster's name first. All old data is quarantined, old members can never rejoin, and the revision is
+                bumped so that every watch restarts. Clients are admitted after the other members have rejoined.
                 Exit codes: 0 done, 4 stopped midway, 6 the plan is out of date and nothing was changed.
                 """, options: Options.usual + [Options.confirm, Options.budget])
     ) { command, fleet throws(FleetFailure) in
         let path = command.words.first ?? ""
         let plan = try RecoveryPlan(reading: path)
         guard plan.cluster == fleet.cluster else {
-            throw FleetFailure(code: 2, text: "\(path) is about cluster \(plan.cluster), \(fleet.file.path) about \(fleet.cluster)")
+            throw FleetFailure(code: 2, text: "\(path) is for cluster \(plan.cluster), but \(fleet.file.path) is for \(fleet.cluster)")
         }
         let view = await fleet.look()
         guard try fleet.ledgerToRecover(view).token == plan.token else {
@@ -32,11 +32,12 @@ extension Verb {
         if let objection = plan.objection(await fleet.rescue.survey(view)) {
             throw FleetFailure(
                 code: 6,
-                text: "the plan is out of date: \(objection).\nNothing was changed. Look again: covey recover plan -f \(fleet.file.path)")
+                text: "the plan is out of date: \(objection).\nNothing was changed. Create a new plan: covey recover plan -f "
+                    + "\(fleet.file.path)")
         }
         let absent = plan.lost.filter { view.agents[$0] == nil }
         try command.confirm(
-            "\(fleet.cluster) continues with the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+            "\(fleet.cluster) will be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
                 + Absence.words(absent))
         let founding = FoundingOrder(
             try fleet.host(plan.best.name), fleet.cluster, ended: plan.token, bump: plan.bump, lost: absent)
@@ -49,27 +50,27 @@ enum Absence {
     /// What the operator confirms by continuing without asking these hosts.
     static func words(_ names: [String]) -> String {
         guard !names.isEmpty else { return "" }
-        let (are, stay, it) = names.count == 1 ? ("is", "stays", "it has") : ("are", "stay", "they have")
+        let (are, stay, it) = names.count == 1 ? ("is", "stays", "Its") : ("are", "stay", "Their")
         return
-            "  - You confirm that \(names.joined(separator: " and ")) \(are) off and \(stay) off. What data \(it) could not be seen.\n"
+            "  - You confirm that \(names.joined(separator: " and ")) \(are) off and \(stay) off. \(it) data could not be inspected.\n"
     }
 }
 
 extension RecoveryPlan {
     fileprivate init(reading path: String) throws(FleetFailure) {
-        guard !path.isEmpty else { throw FleetFailure(code: 2, text: "name a plan; covey recover plan writes one") }
+        guard !path.isEmpty else { throw FleetFailure(code: 2, text: "specify a plan file; covey recover plan writes one") }
         let bytes: [UInt8]
         do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch { throw FleetFailure(code: 2, text: "\(error)") }
         // A file that is not JSON is not a plan.
         guard let plan = (try? JSONValue(parsing: bytes)).flatMap({ RecoveryPlan($0) }) else {
-            throw FleetFailure(code: 2, text: "\(path) is not a plan of covey recover plan, or comes from another version")
+            throw FleetFailure(code: 2, text: "\(path) is not a recovery plan, or was written by another version")
         }
         self = plan
     }
 }
 
 extension Options {
-    static let confirm = Option("confirm", .text, "The cluster's name, when nobody can be asked at a terminal.")
+    static let confirm = Option("confirm", .text, "The cluster's name, to confirm without an interactive prompt.")
 }
 
 extension FleetCommand {
@@ -79,12 +80,12 @@ extension FleetCommand {
         let (given, cluster) = (values.text("confirm"), inventory.name)
         if given == cluster { return }
         guard given.isEmpty else {
-            throw FleetFailure(code: 2, text: "--confirm \(given): the cluster is called \(cluster). Nothing was changed")
+            throw FleetFailure(code: 2, text: "--confirm \(given) does not match the cluster's name, \(cluster). Nothing was changed")
         }
         guard StandardStreams.isTerminal(0) else {
-            throw FleetFailure(code: 2, text: "there is no terminal to ask on; to confirm, use --confirm \(cluster). Nothing was changed")
+            throw FleetFailure(code: 2, text: "cannot prompt without a terminal; to confirm, use --confirm \(cluster). Nothing was changed")
         }
         Output.error("Type the cluster's name to continue: ")
-        guard readLine() == cluster else { throw FleetFailure(code: 2, text: "that is not its name. Nothing was changed") }
+        guard readLine() == cluster else { throw FleetFailure(code: 2, text: "the name does not match. Nothing was changed") }
     }
 }

@@ -14,10 +14,12 @@ import Recovery
 extension Verb {
     static let planRecovery = Verb.onFleet(
         Command(
-            "plan", Options.inventory, "show what each host still has, what would bring everything back, and what would be lost otherwise",
+            "plan", Options.inventory,
+            "after quorum loss: show each host's data, how to recover without loss, and the expected data loss otherwise",
             description: """
-                Changes nothing. Asks all hosts what data their members still have, and writes a plan that continues with the best of it.
-                Exit codes: 0 there is a quorum, or a plan was written; 3 nothing has to be given up, or nothing is left.
+                Changes nothing. Inspects the data on all hosts, and writes a plan to recover from the most up-to-date member.
+                Exit codes: 0 the cluster has quorum, or a plan was written; 3 quorum can be restored without data loss, or no data
+                is left.
                 """,
             options: Options.usual + [
                 Option("wait", .duration, default: "0s", "First wait this long for hosts to come back on their own."),
@@ -43,7 +45,7 @@ private struct RecoveryPlanning {
             let ledger = try fleet.ledgerToRecover(view)
             if hasQuorum(ledger, view) {
                 if command.values.asJSON { Output.json(["cluster": .string(cluster), "verdict": .string("quorum")]) }
-                Output.data("\(cluster) has its quorum: nothing has to be recovered. See: covey status\n")
+                Output.data("\(cluster) has quorum: no recovery is needed. See: covey status\n")
                 return 0
             }
             let survey = await fleet.rescue.survey(view)
@@ -64,10 +66,10 @@ private struct RecoveryPlanning {
     private func inShort(_ survey: Survey) -> String {
         switch survey.verdict {
         case .isWhole(let start):
-            start.isEmpty ? "enough members run, but they do not reach each other" : "start \(start.joined(separator: ", "))"
+            start.isEmpty ? "enough members are running, but they cannot reach each other" : "start \(start.joined(separator: ", "))"
         case .lacks(let count, let names):
-            names.isEmpty ? "no other host is expected" : "\(count) of \(names.joined(separator: ", ")) would bring it back"
-        case .nothingLeft: "no host has its data"
+            names.isEmpty ? "no other host can come back with data" : "\(count) of \(names.joined(separator: ", ")) would restore quorum"
+        case .nothingLeft: "no host has data"
         }
     }
 
@@ -82,18 +84,18 @@ private struct RecoveryPlanning {
         case .isWhole(let start):
             let advice =
                 start.isEmpty
-                ? "See which of them do not reach each other: covey certs verify \(again)"
+                ? "Find out which members cannot reach each other: covey certs verify \(again)"
                 : "On each: systemctl unmask covey-server@\(cluster); systemctl start covey-server@\(cluster)"
-            throw FleetFailure(code: 3, text: "nothing is lost, so nothing is given up: \(inShort(survey)).\n\(advice)")
+            throw FleetFailure(code: 3, text: "no data is lost, so no recovery is needed: \(inShort(survey)).\n\(advice)")
         case .nothingLeft:
-            throw FleetFailure(code: 3, text: "no host has data of \(cluster).\nPut a backup back: covey restore BACKUP \(again)")
+            throw FleetFailure(code: 3, text: "no host has data of \(cluster).\nRestore from a backup: covey restore BACKUP \(again)")
         case .lacks(let count, let names):
             guard let best = survey.best, let remains = best.remains else {
                 throw FleetFailure(
                     code: 3,
                     text:
-                        "no answering host has data of \(cluster). Wait for \(names.joined(separator: ", ")); or put a backup back: covey "
-                        + "restore BACKUP \(again)")
+                        "no reachable host has data of \(cluster). Wait for \(names.joined(separator: ", ")), or restore "
+                        + "from a backup: covey restore BACKUP \(again)")
             }
             let plan = try plan(survey, best.name, remains, ledger, view)
             return try show(plan, waitingFor: names, count)
@@ -104,14 +106,14 @@ private struct RecoveryPlanning {
         var list = Listing(["HOST", "SERVER", "LOG ENDS AT", "COMMITTED", "REVISION", "WRITTEN LAST", ""])
         let ranked = survey.ranked.map(\.name)
         for witness in survey.ranked + survey.witnesses.filter({ !ranked.contains($0.name) }) {
-            let server = witness.isRunning ? "runs" : witness.hasAgent ? "off" : "no answer"
+            let server = witness.isRunning ? "runs" : witness.hasAgent ? "off" : "unreachable"
             guard let remains = witness.remains else {
                 list.add([witness.name, server, "-", "-", "-", "-", witness.trouble], nil)
                 continue
             }
-            var note = witness.name == ranked.first ? "has most" : witness.trouble
-            if remains.isSilent { note = "older than what it had acknowledged" }
-            if remains.isDamaged { note = "its store is damaged" }
+            var note = witness.name == ranked.first ? "most up to date" : witness.trouble
+            if remains.isSilent { note = "fenced: lost acknowledged writes" }
+            if remains.isDamaged { note = "store is corrupted" }
             list.add(
                 [
                     witness.name, server, "\(remains.end)", "\(remains.commit)", remains.revision.map { "\($0)" } ?? "-",
@@ -147,21 +149,21 @@ private struct RecoveryPlanning {
             return 0
         }
         if names.isEmpty {
-            let lost = plan.lost.isEmpty ? "all that have data answer" : "\(plan.lost.joined(separator: ", ")) lost everything"
-            Output.data("Nobody can be waited for: \(lost).\n")
+            let lost = plan.lost.isEmpty ? "all hosts with data are reachable" : "\(plan.lost.joined(separator: ", ")) lost all data"
+            Output.data("Waiting will not restore quorum: \(lost).\n")
         } else {
             let which = count == names.count ? names.joined(separator: " and ") : "\(count) of \(names.joined(separator: ", "))"
             Output.data(
                 """
-                NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Bring power and network back, and wait:
+                NOTHING IS LOST if \(which) \(count == 1 ? "comes" : "come") back. Restore power and network, and wait:
                     covey recover plan --wait 30m \(again)
-                Only if that will never happen:
+                Only if that is impossible:
 
                 """)
         }
         Output.data(
-            "\(cluster) can continue with the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
-                + "Nothing was changed. Carry it out: covey recover apply \(path) \(again)\n")
+            "\(cluster) can be recovered from the data of \(plan.best.name).\n" + plan.losses.map { "  - \($0)\n" }.joined()
+                + "Nothing was changed. To execute the plan: covey recover apply \(path) \(again)\n")
         return 0
     }
 }
@@ -171,17 +173,17 @@ extension Fleet {
     func ledgerToRecover(_ view: View) throws(FleetFailure) -> Ledger {
         if let ledger = view.ledger, ledger.state == .active { return ledger }
         let silent = inventory.hosts.map(\.name).filter { view.agents[$0] == nil }
-        let others = silent.isEmpty ? "" : "; \(silent.joined(separator: ", ")) did not answer"
+        let others = silent.isEmpty ? "" : "; \(silent.joined(separator: ", ")) did not respond"
         throw FleetFailure(
             code: 3,
             text:
-                "no host that answers knows a cluster \(cluster)\(others).\nIf its hosts are gone, put a backup back: covey "
-                + "restore BACKUP -f \(file.path)")
+                "no reachable host has a record of cluster \(cluster)\(others).\nIf its hosts are lost, restore from a "
+                + "backup: covey restore BACKUP -f \(file.path)")
     }
 }
 
 extension FleetFailure {
     static func noRevisionsLeft(_ revision: Int64) -> FleetFailure {
-        FleetFailure(code: 3, text: "revision \(revision) is too close to the highest possible revision to continue after it")
+        FleetFailure(code: 3, text: "revision \(revision) is too close to the maximum to be bumped")
     }
 }

@@ -12,12 +12,12 @@ extension Verb {
         Command(
             "render", Options.inventory, "write the configuration files of every host, or the units that all hosts share",
             description: """
-                Members are configured for a cluster that exists. Only --new makes a new cluster; use it only once.
+                By default, members are configured to join an existing cluster. Use --new only once, to bootstrap a new cluster.
                 """,
             options: [
                 Options.localFile,
-                Option("output-dir", .text, "Folder to write to. Without it the files are printed."),
-                Option("new", .text, "Render the members of a new cluster. Takes a random word that was never used before."),
+                Option("output-dir", .text, "Directory to write to. Without it, the files are printed."),
+                Option("new", .text, "Render the members of a new cluster. Takes a unique, random cluster token."),
                 Option("units", .bool, "Render only the units that all hosts share. No inventory is read."),
             ]),
         pointless: [.beside("units", "new")],

@@ -8,7 +8,7 @@ import Protobuf
 
 extension Verb {
     static let renewCertificates = Verb.onFleet(
-        Command("renew", "[HOST...]", "new keys and certificates, host by host, without a restart", options: Options.usual)
+        Command("renew", "[HOST...]", "renew keys and certificates, host by host, without a restart", options: Options.usual)
     ) { command, fleet throws(FleetFailure) in
         let view = await fleet.look()
         let ledger = try view.activeLedger()
@@ -18,7 +18,7 @@ extension Verb {
         let silent = names.filter { view.agents[$0] == nil }
         if let name = silent.first {
             let why = await fleet.agents.endedIdentities(silent)[name].map { "; " + AgentIdentity.ended(name, $0) } ?? ""
-            throw FleetFailure(code: 3, text: "the agent of \(name) does not answer; nothing was renewed\(why)")
+            throw FleetFailure(code: 3, text: "the agent on \(name) is unreachable; nothing was renewed\(why)")
         }
         // Spare hosts have no member's certificates, but their agents have their own.
         let others = fleet.inventory.hosts.map(\.name).filter { view.agents[$0] != nil && !members.contains($0) }
@@ -29,10 +29,10 @@ extension Verb {
     /// This needs no quorum, because it asks only the agents.
     static let repairCertificates = Verb.onFleet(
         Command(
-            "repair", "[HOST...]", "renew certificates that are expired or wrong, host by host",
+            "repair", "[HOST...]", "replace expired or invalid certificates, host by host",
             description: """
-                Uses the agents' own connections, so it needs neither a quorum nor any valid certificate of the cluster. Without arguments
-                it repairs the hosts whose agents report a problem.
+                Uses only the agents' connections, so it needs neither quorum nor valid member certificates.
+                Without arguments, it repairs the hosts whose agents report a problem.
                 """, options: Options.usual)
     ) { command, fleet throws(FleetFailure) in
         let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
@@ -43,10 +43,10 @@ extension Verb {
         }
         let names = command.words.isEmpty ? fleet.damaged(members, seen) : command.words
         for name in names where seen[name] == nil {
-            throw FleetFailure(code: 3, text: "the agent of \(name) does not answer; nothing was repaired")
+            throw FleetFailure(code: 3, text: "the agent on \(name) is unreachable; nothing was repaired")
         }
         if names.isEmpty {
-            Output.data("Nothing to repair: all certificates that were seen are good.\n")
+            Output.data("Nothing to repair: all certificates that were checked are valid.\n")
             return members.allSatisfy { seen[$0] != nil } ? 0 : 1
         }
         try await fleet.carryOut(CertificateRepair(recorded: names))
@@ -59,7 +59,7 @@ extension Fleet {
     fileprivate func damaged(_ members: [String], _ seen: [String: AgentPB.ObserveResponse]) -> [String] {
         members.filter { name in
             guard let agent = seen[name] else {
-                events.tell(name, "its agent does not answer; it is left alone")
+                events.tell(name, "agent unreachable; skipped")
                 return false
             }
             let problems = LeafKind.inUse(inventory).compactMap { kind -> String? in

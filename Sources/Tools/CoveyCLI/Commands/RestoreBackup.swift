@@ -18,27 +18,27 @@ extension Options {
             confirm, budget, Option("to", .text, "The inventory of the hosts to restore to, if it is not --file."),
             Option("dry-run", .bool, "Only show what would be lost or restored."),
             Option(
-                "through", .text,
-                "To enroll hosts: a command that runs programs on a host instead of ssh. HOST in it stands for the host's name."),
+                "remote-shell", .text,
+                "Command to use instead of ssh to enroll hosts. HOST in it is replaced by the host's name."),
             backupIdentity,
         ] + backupMoment + backupPlace
     static let restoringPointless: [Pointless] = [
-        .beside("to", "file"), .beside("dry-run", "confirm", "budget", "through"), .beside("at", "revision"),
+        .beside("to", "file"), .beside("dry-run", "confirm", "catch-up-timeout", "remote-shell"), .beside("at", "revision"),
     ]
 }
 
 extension Verb {
     static let restore = Verb.restoring(
         Command(
-            "restore", "[BACKUP]", "make the cluster again from a backup, on the same hosts or on new ones",
+            "restore", "[BACKUP]", "restore the cluster from a backup, on the same hosts or on new ones",
             description: """
-                BACKUP is a snapshot file made by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command says what will
-                be lost and asks for the cluster's name. Old data is set aside, old members can never join again, and revisions jump
-                ahead.
-                With --identity, --target, --at or --revision the backup comes from a target instead: by default the latest one, with all
-                changes since. A machine that knows nothing of the cluster gets the certificate authorities from the backup, too, and
-                enrolls the hosts over ssh.
-                With --key or --prefix the cluster keeps running, and only those keys are restored, unless somebody has changed them
+                BACKUP is a snapshot file written by `covey ctl snapshot save` or by the tools of etcd 3.4 to 3.7. The command shows
+                what will be lost and prompts for the cluster's name. Old data is quarantined, old members can never rejoin, and the
+                revision is bumped.
+                With --identity, --target, --at or --revision, the backup comes from a backup target instead: by default the latest
+                one, plus all later changes. On a machine without the cluster's state, the CAs are also restored from the backup, and
+                the hosts are enrolled over ssh.
+                With --key or --prefix, the cluster keeps running and only those keys are restored, unless they have been modified
                 since.
                 """,
             options: Options.restoring + [
@@ -47,8 +47,8 @@ extension Verb {
                 Option("overwrite", .bool, "With --key or --prefix: also overwrite what was changed since the backup."),
             ]),
         pointless: Options.restoringPointless + [
-            .beside("key", "prefix", "confirm", "budget", "to", "through"),
-            .beside("prefix", "confirm", "budget", "to", "through"),
+            .beside("key", "prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
+            .beside("prefix", "confirm", "catch-up-timeout", "to", "remote-shell"),
         ])
 
     static func restoring(_ definition: Command, pointless: [Pointless], alone: @escaping Alone = { _ in nil }) -> Verb {
@@ -99,13 +99,13 @@ private struct BackupRestore {
     func run() async throws(FleetFailure) -> Int32 {
         guard let path = fetched?.path ?? command.words.first else {
             throw FleetFailure(
-                code: 2, text: "name a backup: a snapshot file; or take one from a target: covey restore --identity KEY-FILE")
+                code: 2, text: "specify a snapshot file, or restore from a backup target: covey restore --identity KEY-FILE")
         }
         for option in ["key", "prefix"] where command.values.isSet(option) {
             return try await putBack(command.values.text(option), isPrefix: option == "prefix", from: path)
         }
         guard !command.values.isSet("overwrite") else {
-            throw FleetFailure(code: 2, text: "--overwrite is for --key and --prefix; without them everything is replaced")
+            throw FleetFailure(code: 2, text: "--overwrite requires --key or --prefix; a full restore always replaces everything")
         }
         return try await restore(path)
     }
@@ -120,7 +120,7 @@ private struct BackupRestore {
         guard let host = fleet.inventory.voters.first(where: { view.agents[$0.name] != nil }) else {
             throw FleetFailure(
                 code: 3,
-                text: "no agent of a voter answers, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
+                text: "no voter's agent is reachable, so there is no host to restore to. Enroll new hosts first: covey enroll -f "
                     + fleet.file.path)
         }
         let seen = await lastRevision(view, members.isEmpty ? nil : await fleet.rescue.survey(view))
@@ -146,7 +146,8 @@ private struct BackupRestore {
             backup: .init(path: path, sha256: backup.sha256, bytes: backup.bytes), bump: bump, lost: absent)
         founding.apiServers = apiServers
         try await fleet.carryOut(Restoration(founding))
-        fleet.events.tell("\(cluster) is back \(EventLines.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
+        fleet.events.tell(
+            "\(cluster) was restored \(EventLines.seconds(Clock.monotonic() - command.startedAt)) after the command was started")
         return 0
     }
 
@@ -157,10 +158,10 @@ private struct BackupRestore {
             return "  - The API servers on \(hosts.joined(separator: ", ")) are stopped first, and started again at the end.\n"
         }
         return """
-              - No API server runs on these hosts. On each node of the control plane type this before you go on:
+              - No API server runs on these hosts. Before you continue, run on each control plane node:
                     mkdir -p /etc/kubernetes/set-aside
                     mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/set-aside/
-                and this when it is done:
+                and after the restore:
                     mv /etc/kubernetes/set-aside/kube-apiserver.yaml /etc/kubernetes/manifests/
                     kubectl get --raw /readyz
 
@@ -169,7 +170,9 @@ private struct BackupRestore {
 
     /// Writes the keys into the running cluster.
     private func putBack(_ key: String, isPrefix: Bool, from path: String) async throws(FleetFailure) -> Int32 {
-        guard let program = MemberProcess.ownProgram() else { throw FleetFailure(text: "cannot find this program in /proc") }
+        guard let program = MemberProcess.ownProgram() else {
+            throw FleetFailure(text: "cannot find the covey binary through /proc/self/exe")
+        }
         let answer = DataTool(program: program, isUnit: false).run(["get", path, key, "-w", "json"] + (isPrefix ? ["--prefix"] : []))
         // The output is not JSON when the command failed.
         guard answer.isGood, let json = try? JSONValue(parsing: answer.output), let keys = KeysPutBack(json) else {
@@ -188,7 +191,7 @@ private struct BackupRestore {
             do throws(ClientError) {
                 let outcome = try await keys.put(pair, client, overwrites: overwrites, isDryRun: isDryRun)
                 counts[outcome, default: 0] += 1
-                if outcome == .newer { Output.data("newer, left alone: \(String(decoding: pair.key, as: UTF8.self))\n") }
+                if outcome == .newer { Output.data("modified since the backup, skipped: \(String(decoding: pair.key, as: UTF8.self))\n") }
             } catch { throw FleetFailure(text: "\(String(decoding: pair.key, as: UTF8.self)): \(error)") }
         }
         let written = (counts[.back] ?? 0) + (counts[.replaced] ?? 0)
@@ -199,10 +202,11 @@ private struct BackupRestore {
             ])
         }
         Output.data(
-            "\(isDryRun ? "would put back" : "put back") \(written) of \(keys.pairs.count) keys; \(counts[.same] ?? 0) are as they were, "
-                + "\(counts[.newer] ?? 0) were changed since\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
+            "\(isDryRun ? "would restore" : "restored") \(written) of \(keys.pairs.count) keys; \(counts[.same] ?? 0) are "
+                + "unchanged, \(counts[.newer] ?? 0) were modified since the "
+                + "backup\(counts[.newer] == nil ? "" : " (--overwrite replaces them)")\n")
         if written > 0, keys.pairs.contains(where: \.hadLease) {
-            Output.data("Some of them had leases that no longer exist: these keys stay until somebody deletes them.\n")
+            Output.data("Some of these keys had leases that no longer exist: they will not expire until you delete them.\n")
         }
         return 0
     }
@@ -214,7 +218,7 @@ private struct BackupRestore {
     }
 
     private func words(_ backup: SnapshotFacts, _ path: String, _ seen: Int64?, _ view: Fleet.View, _ host: String) -> String {
-        let age = fetched.map { "it is from \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
+        let age = fetched.map { "its data is as of \($0.moment)" } ?? "the file was written at \(UTCTime.stamp(backup.written)) UTC"
         var lines = [
             "\(fetched?.title ?? path) holds revision \(backup.revision), \(backup.records) records, \(backup.bytes >> 10) KiB; \(age)."
         ]
@@ -226,14 +230,15 @@ private struct BackupRestore {
         } else {
             lines.append(
                 seen == nil
-                    ? "LOST: everything written after the backup. No host that answers knows how much that is."
-                    : "No host that answers has anything newer.")
+                    ? "LOST: everything written after the backup. No reachable host can report how much that is."
+                    : "No reachable host has newer data.")
         }
         let serving = view.members.filter { $0.value.isHealthy }.keys.sorted()
         if !serving.isEmpty {
-            lines.append("The cluster serves now: \(serving.joined(separator: ", ")) are stopped, and their data is set aside.")
+            lines.append(
+                "The cluster is currently serving: \(serving.joined(separator: ", ")) will be stopped, and their data quarantined.")
         }
-        return "\(cluster) continues from this backup, beginning on \(host):\n" + lines.map { "  - \($0)\n" }.joined()
+        return "\(cluster) will be restored from this backup, starting on \(host):\n" + lines.map { "  - \($0)\n" }.joined()
     }
 }
 
@@ -253,9 +258,11 @@ struct SnapshotFacts {
         guard SnapshotFile.layout(fileBytes: Int(clamping: facts.size)).hasDigest else {
             throw FleetFailure(
                 code: 2,
-                text: "\(path) is not a complete snapshot: it has no SHA-256 at its end. It was cut off, or is not an etcd snapshot")
+                text: "\(path) is not a complete snapshot: the trailing SHA-256 is missing. It is truncated, or is not an etcd snapshot")
         }
-        guard let program = MemberProcess.ownProgram() else { throw FleetFailure(text: "cannot find this program in /proc") }
+        guard let program = MemberProcess.ownProgram() else {
+            throw FleetFailure(text: "cannot find the covey binary through /proc/self/exe")
+        }
         // Runs in a process of its own, as everywhere, because the file may come from anybody.
         let answer = DataTool(program: program, isUnit: false).run(["snapshot", "status", path, "-w", "json"])
         // The output is not JSON when the command failed.

@@ -18,16 +18,16 @@ import Telemetry
 extension Verb {
     static let who = Verb.onInventory(
         Command(
-            "who", "KEY", "who changed a key last, when, and from where",
+            "who", "KEY", "show who last changed a key, when, and from where",
             description: """
-                It finds the change in the access logs of the members: the inventory's spec.server.accessLog switches them on. A log
-                tells of the time since then, and as far back as its files go.
-                Exit codes: 0 it is known, 1 it is not.
+                Searches the members' access logs, which spec.server.accessLog enables. Only changes made since logging was enabled,
+                and still within the retained files, can be found.
+                Exit codes: 0 the change was found, 1 it was not.
                 """,
             options: Options.usual)
     ) { command in
         guard let key = command.words.first, !key.isEmpty, command.words.count == 1 else {
-            Output.problem("want one key, such as /registry/secrets/default/token", of: "who")
+            Output.problem("specify one key, such as /registry/secrets/default/token", of: "who")
             return 2
         }
         let look = ClusterLook(command.file, stateFolder: command.values.text("state-dir"))
@@ -89,7 +89,7 @@ private struct WhoCommand: Sendable {
         do throws(FleetFailure) {
             let answer: OrderAnswer = try await agents.call(host, Ordered<WhoChanged>.method, question, seconds: 30, isStep: false)
             return AccessFinding(answer.facts)
-        } catch { return AccessFinding(trouble: "not asked: \(error.text)") }
+        } catch { return AccessFinding(trouble: "query failed: \(error.text)") }
     }
 
     /// Without agents: the member of a local cluster, or this host's own.
@@ -98,16 +98,16 @@ private struct WhoCommand: Sendable {
         guard let log = inventory.accessLog else { return AccessFinding() }
         let isLocal = inventory.supervisor == .processes
         guard isLocal || isThisHost(host) else {
-            return AccessFinding(trouble: "its log is on that host, and an operator's identity, which could ask there, is not here")
+            return AccessFinding(trouble: "the access log is on that host, and this machine has no operator certificate to query its agent")
         }
         if log.isJournal {
-            return AccessFinding(trouble: "its log is in the journal; see: journalctl -t \(AccessWriter.journalIdentifier)")
+            return AccessFinding(trouble: "the access log is in the journal; see: journalctl -t \(AccessWriter.journalIdentifier)")
         }
         let place = isLocal ? look.folder.accessLog(host) : HostFiles.accessLog(inventory.name)
         do throws(SystemError) {
             let found = try AccessSearch(revision: order.revision, key: order.key).run(in: place)
             return AccessFinding(place: place, line: found.line, since: found.since)
-        } catch { return AccessFinding(trouble: "its access log cannot be read: \(error)") }
+        } catch { return AccessFinding(trouble: "cannot read the access log: \(error)") }
     }
 
     /// By the name its member has, which is in the settings the agent has written.

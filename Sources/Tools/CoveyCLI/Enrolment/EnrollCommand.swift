@@ -1,5 +1,5 @@
 // `covey enroll HOST`: gives the agent of a host its identity. It reaches the host over ssh, which has then checked the host's key
-// and the operator's. `--through` names another command that can run programs on the host.
+// and the operator's. `--remote-shell` names another command that can run programs on the host.
 //
 // It runs `covey agent join` there twice: the first call makes a key and returns a request, the second receives the certificate.
 // Names and addresses in the certificate come from the inventory.
@@ -17,28 +17,28 @@ extension Verb {
     static let enroll = Verb.onInventory(
         Command(
             "enroll", "[HOST...]",
-            "give the agents of hosts their identity, over ssh or by a token. Default: all hosts of the inventory",
+            "issue agent certificates to hosts, over ssh or with a token. Default: all hosts in the inventory",
             description: """
-                With --token no connection is made to the hosts. Instead a command is printed to type on each of them. It contains a token
-                that works once, for that host, for a short time, and the fingerprint of the agents' authority. The command waits until
-                all hosts have joined.
+                With --token, no connection is made to the hosts. Instead, a command is printed to run on each of them. It contains a
+                short-lived, single-use token for that host, and the fingerprint of the agent CA. Covey then waits until all hosts
+                have joined.
                 """,
             options: Options.usual + [
-                Option("token", .bool, "Print a command to type on each host, then wait for the hosts."),
-                Option("listen", .text, default: "0.0.0.0:2376", "The ADDRESS:PORT to wait on for hosts with a token."),
-                Option("advertise", .text, "The ADDRESS:PORT that hosts are told to connect to, if it is not that of --listen."),
+                Option("token", .bool, "Print a command to run on each host, then wait for the hosts to join."),
+                Option("listen", .text, default: "0.0.0.0:2376", "ADDRESS:PORT to listen on for hosts that join with a token."),
+                Option("advertise", .text, "ADDRESS:PORT that hosts should connect to, if it differs from --listen."),
                 Option("ttl", .duration, default: "15m0s", "How long tokens are valid, at most one day."),
                 Option(
-                    "through", .text, "A command that runs programs on a host instead of ssh. HOST in it stands for the host's name."
+                    "remote-shell", .text, "Command to use instead of ssh to reach a host. HOST in it is replaced by the host's name."
                 ),
                 Option(
-                    "release", .text, "For a host that belongs to another authority: the token that `covey agent release` printed there."),
+                    "release", .text, "For a host enrolled with another CA: the token that `covey agent release` printed there."),
             ]),
-        pointless: [.without("token", "listen", "advertise", "ttl"), .beside("token", "through")]
+        pointless: [.without("token", "listen", "advertise", "ttl"), .beside("token", "remote-shell")]
     ) { command in
         let values = command.values
         var enroll = EnrollCommand(
-            file: command.file, folder: command.folder, hosts: command.words, through: values.text("through"),
+            file: command.file, folder: command.folder, hosts: command.words, through: values.text("remote-shell"),
             release: values.text("release"))
         if values.bool("token") {
             let seconds = values.duration("ttl") / GoDuration.second
@@ -75,10 +75,10 @@ struct EnrollCommand {
         do {
             let names = hosts.isEmpty ? file.inventory.hosts.map(\.name) : hosts
             if let unknown = names.first(where: { name in !file.inventory.hosts.contains { $0.name == name } }) {
-                throw FleetFailure(code: 2, text: "\(unknown) is no host of \(file.path)")
+                throw FleetFailure(code: 2, text: "\(unknown) is not a host in \(file.path)")
             }
             guard release.isEmpty || names.count == 1 else {
-                throw FleetFailure(code: 2, text: "--release is for one host; name it")
+                throw FleetFailure(code: 2, text: "--release applies to exactly one host; specify it")
             }
             let wanted = file.inventory.hosts.filter { names.contains($0.name) }
             // The hosts are asked first. If they belong to somebody else, this must not create an authority that looks like theirs.
@@ -113,9 +113,9 @@ struct EnrollCommand {
             throw FleetFailure(
                 code: 3,
                 text: """
-                    \(file.inventory.name) exists already: the agent of \(host.name) belongs to \(shown.issuer), and this machine \
-                    has no authority of it (\(folder.pki)). Nothing was changed.
-                    To work on the cluster from here: covey operator request. To enroll hosts: on the machine that has the authority.
+                    cluster \(file.inventory.name) already exists: the agent on \(host.name) is enrolled with \(shown.issuer), and this \
+                    machine does not have that CA (\(folder.pki)). Nothing was changed.
+                    To manage the cluster from here: covey operator request. To enroll hosts, use the machine that has the CA.
                     """)
         }
     }
@@ -128,7 +128,7 @@ struct EnrollCommand {
         let input = (record.json.members ?? []) + [.init("pin", .string(own)), .init("release", .string(release))]
         let answer = try ask(host, "request", .object(input))
         guard let pem = answer["request"]?.string else {
-            throw FleetFailure(text: "\(host.name) did not answer with a request")
+            throw FleetFailure(text: "\(host.name) did not return a certificate signing request")
         }
         return Array(pem.utf8)
     }

@@ -17,10 +17,12 @@ struct HostDoor: Sendable {
         let words = prefix + ["covey", "agent"] + words
         let result = try PipedProcess.run(words, input: Array(input.text().utf8))
         if result.outcome == .exited(3) {
-            throw FleetFailure(code: 3, text: "\(host.name) refused; what it said is above")
+            throw FleetFailure(code: 3, text: "\(host.name) refused the request; see its output above")
         }
         guard result.outcome == .exited(0) else {
-            throw FleetFailure(text: "\(words.joined(separator: " ")): \(result.outcome); what it said is above")
+            throw FleetFailure(
+                text: "\(words.joined(separator: " ")) failed: \(result.outcome); see its output above, and check that Covey is "
+                    + "installed on the host")
         }
         return try JSONValue(parsing: result.output)
     }

@@ -35,7 +35,7 @@ struct ClientEnvironment {
     func instructions(_ statusCommand: String, page: String?) -> String {
         """
 
-          look at it \(page ?? "covey ui")
+          dashboard  \(page ?? "covey ui")
           endpoints  \(endpoints)
           metrics    \(inventory.voters.map { "http://127.0.0.1:\($0.metricsPort)/metrics" }.joined(separator: " "))
           state      \(folder.root)

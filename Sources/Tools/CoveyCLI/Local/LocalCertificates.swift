@@ -29,11 +29,12 @@ struct LocalCertificates {
     mutating func ensure() throws(PKIError) {
         for role in AuthorityRole.allCases where role.settings(inventory).leaves != nil {
             throw .library(
-                what: "spec.tls.\(role.rawValue)CA", reason: "mode leaves is for hosts with agents; leave it out, covey up makes its own")
+                what: "spec.tls.\(role.rawValue)CA",
+                reason: "mode leaves requires agents; remove it, because covey up issues its own certificates")
         }
         for role in AuthorityRole.allCases where role.settings(inventory).isNone {
             throw .library(
-                what: "spec.tls.\(role.rawValue)CA", reason: "mode none is for hosts with agents; leave it out, covey up always has TLS")
+                what: "spec.tls.\(role.rawValue)CA", reason: "mode none requires agents; remove it, because covey up always uses TLS")
         }
         let clients = try authority(.client)
         let peers = try authority(.peer)
@@ -45,11 +46,11 @@ struct LocalCertificates {
             let names =
                 [host.address, host.name, "localhost", "127.0.0.1", "::1"] + (inventory.extraNames[host.name] ?? [])
             try leaf(
-                "certificate of \(host.name) for clients", clients, "\(tls)/\(CertificateFiles.server)",
+                "server certificate of \(host.name)", clients, "\(tls)/\(CertificateFiles.server)",
                 "\(tls)/\(CertificateFiles.serverKey)", profile(host.name, names), newCA: newClientCA)
             // Members connect by peer URL and recognise each other by address.
             try leaf(
-                "certificate of \(host.name) for members", peers, "\(tls)/\(CertificateFiles.peer)",
+                "peer certificate of \(host.name)", peers, "\(tls)/\(CertificateFiles.peer)",
                 "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
                 newCA: newPeerCA)
         }
@@ -59,7 +60,7 @@ struct LocalCertificates {
         var operatorProfile = profile("root", [])
         operatorProfile.usages = [.client]
         try leaf(
-            "certificate of the operator", clients, folder.client + "/client.crt", folder.client + "/client.key",
+            "operator certificate", clients, folder.client + "/client.crt", folder.client + "/client.key",
             operatorProfile,
             newCA: newCA)
     }
@@ -85,7 +86,8 @@ struct LocalCertificates {
         let authority = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
             throw .library(
-                what: certificate, reason: "the authority for \(role.rawValue)s has expired; its rotation is a procedure of its own")
+                what: certificate,
+                reason: "the \(role.rawValue) CA has expired; move it and its key aside, and covey up will create a new one")
         }
         return authority
     }
@@ -104,7 +106,7 @@ struct LocalCertificates {
             validitySeconds: lifetime / Self.second)
         try KeyFile.write(made.key.pem, to: key, mode: 0o600)
         try KeyFile.write(made.certificate.pem, to: certificate, mode: 0o644)
-        events.append("made the authority for \(role.rawValue)s, valid \(DurationText.format(lifetime))")
+        events.append("created the \(role.rawValue) CA, valid \(DurationText.format(lifetime))")
         return made
     }
 
@@ -130,7 +132,7 @@ struct LocalCertificates {
         try KeyFile.write(key.pem, to: keyPath, mode: 0o600)
         try KeyFile.write(certificate.pem, to: path, mode: 0o644)
         events.append(
-            "made the \(what)\(reason.isEmpty ? "" : " (\(reason))"), valid \(DurationText.format(inventory.leafLifetime))"
+            "issued the \(what)\(reason.isEmpty ? "" : " (\(reason))"), valid \(DurationText.format(inventory.leafLifetime))"
         )
     }
 
@@ -141,13 +143,13 @@ struct LocalCertificates {
         guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),
             certificate.belongs(to: key)
         else { return "the old one cannot be read" }
-        if newCA { return "another authority issued the old one" }
+        if newCA { return "the old one was issued by another CA" }
         let life = certificate.notAfter - certificate.notBefore
         if Double(now - certificate.notBefore) >= Double(life) * inventory.renewAt {
-            return certificate.notAfter < now ? "the old one has expired" : "the old one is due"
+            return certificate.notAfter < now ? "the old one has expired" : "the old one is due for renewal"
         }
         if let missing = profile.hosts.first(where: { !certificate.isValid(forHost: $0) }) {
-            return "the old one lacks \(missing)"
+            return "the old one is not valid for \(missing)"
         }
         return nil
     }

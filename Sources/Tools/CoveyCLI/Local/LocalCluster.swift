@@ -101,7 +101,7 @@ final class LocalCluster {
         member.phase = .waiting
         member.told = nil
         let delay = member.policy.delay(afterRun: Clock.monotonic() &- member.startedAt)
-        events.tell(member.host.name, "starts again in \(EventLines.seconds(delay))")
+        events.tell(member.host.name, "restarting in \(EventLines.seconds(delay))")
         loop.schedule(after: delay) { [unowned self, unowned member] in
             if member.phase == .waiting { start(member) }
         }
@@ -112,7 +112,7 @@ final class LocalCluster {
         case SIGCHLD: collect()
         default:
             if stage == .stopping {
-                events.tell("killing what is left")
+                events.tell("killing the remaining members")
                 for member in members { member.process?.send(SIGKILL) }
             } else {
                 stop(code: 0, "stopping all members, the leader last")
@@ -173,7 +173,7 @@ final class LocalCluster {
             events.tell(member.host.name, "unhealthy: \(reason)")
         case .unreachable(let reason):
             if stage == .starting || member.told == nil { return }
-            events.tell(member.host.name, "does not answer: \(reason)")
+            events.tell(member.host.name, "unreachable: \(reason)")
         }
         member.told = view.health
     }
@@ -182,7 +182,7 @@ final class LocalCluster {
         guard let leader = members.first(where: { $0.isLeader && $0.isHealthy }), let facts = leader.view?.facts else {
             return
         }
-        let text = "leads, term \(facts.term)"
+        let text = "is the leader, term \(facts.term)"
         if lastLeader != leader.host.name + text { events.tell(leader.host.name, text) }
         lastLeader = leader.host.name + text
     }
@@ -211,7 +211,7 @@ final class LocalCluster {
             ready(leader)
         case .failure(let failure):
             proofAttempts += 1
-            events.tell("not proven yet: \(failure)")
+            events.tell("cluster not verified yet: \(failure)")
             if proofAttempts >= Self.proofAttemptsMax {
                 return stop(code: 1, "stopping: this is not the expected cluster")
             }
@@ -229,12 +229,12 @@ final class LocalCluster {
                 case .unhealthy(let reason), .unreachable(let reason): reason
                 default: "is not running"
                 }
-            let why = LogTail.complaint(member.log, from: member.logOffset).map { "; it last said: \($0)" } ?? ""
+            let why = LogTail.complaint(member.log, from: member.logOffset).map { "; last error: \($0)" } ?? ""
             events.tell(
-                member.host.name, "not healthy in \(EventLines.seconds(readyLimit)): \(state)\(why); log: \(member.log)"
+                member.host.name, "not healthy after \(EventLines.seconds(readyLimit)): \(state)\(why); log: \(member.log)"
             )
         }
-        if isNew { return stop(code: 1, "stopping: the cluster is not complete; the next `covey up` continues") }
+        if isNew { return stop(code: 1, "stopping: the bootstrap is incomplete; the next `covey up` will resume it") }
         let healthy = members.count - late.count
         events.tell("not ready: \(healthy) of \(members.count) members are healthy, \(quorum) are needed; continuing")
         if healthy >= quorum { ready(members.first(where: \.isLeader)?.host.name ?? "unknown") }
@@ -261,7 +261,7 @@ final class LocalCluster {
         process.send(SIGTERM)
         loop.schedule(after: Self.stopLimit) { [unowned self, unowned next] in
             guard next.process == process else { return }
-            events.tell(next.host.name, "does not stop in \(EventLines.seconds(Self.stopLimit)), killing it")
+            events.tell(next.host.name, "did not stop within \(EventLines.seconds(Self.stopLimit)), killing it")
             process.send(SIGKILL)
         }
     }

@@ -17,20 +17,21 @@ extension Verb {
         Command(
             "up", Options.inventory, "run a cluster on this machine until Ctrl-C",
             description: """
-                The first time, creates the cluster with certificate authorities of its own. After that, starts it with its data. Members
-                that crash are started again.
+                The first run creates the cluster and its CAs. Later runs start it with its existing data.
+                Members that crash are restarted.
                 """,
             options: [
                 Options.localFile, Options.localState,
                 Option("timeout", .duration, default: "1m0s", "How long all members may take to become healthy."),
                 Option(
-                    "page", .text,
+                    "status-page", .text,
                     "ADDRESS:PORT to serve the status page on. Default: 127.0.0.1:\(StatusPageFeed.usualPort), or a free port; "
                         + "or off."),
             ])
     ) { file, values in
         UpCommand(
-            file, stateFolder: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")), page: values.text("page")
+            file, stateFolder: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")),
+            page: values.text("status-page")
         ).run()
     }
 }
@@ -92,7 +93,9 @@ struct UpCommand {
         try checkEngine(plan)
         try checkPorts(plan)
         let events = EventLines(nameWidth: inventory.voters.map(\.name.count).max() ?? 0)
-        if inventory.artifact.file != nil { events.tell("spec.server.artifact is for agents: members run this program here") }
+        if inventory.artifact.file != nil {
+            events.tell("ignoring spec.server.artifact, which requires agents: members run this covey binary")
+        }
         try begin(plan, &ledger, events)
         guard var ledger else { unreachable("there is a ledger from here on") }
         try certificates(events)
@@ -118,7 +121,7 @@ struct UpCommand {
     private func readLedger() throws(Refused) -> Ledger? {
         guard KeyFile.exists(folder.ledger) else { return nil }
         guard let ledger = try Ledger.load(folder.ledger) else {
-            throw Refused(code: 3, text: "\(folder.ledger) cannot be read as a ledger; put it back from a copy")
+            throw Refused(code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
         }
         return ledger
     }
@@ -149,8 +152,8 @@ struct UpCommand {
                 } catch {
                     throw Refused(
                         code: 3,
-                        text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(error.reason); "
-                            + "give another in \(file.path):\(host.place.line)")
+                        text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(error.reason); choose another "
+                            + "port in \(file.path):\(host.place.line)")
                 }
             }
         }
@@ -173,8 +176,8 @@ struct UpCommand {
             guard !made.isEmpty, made != inventory.engine.name else { continue }
             throw Refused(
                 code: 3,
-                text: "the data of \(name) was made by engine \(made), \(file.path) says \(inventory.engine.name): "
-                    + "a cluster keeps its engine")
+                text: "the data of \(name) was written by engine \(made), but \(file.path) specifies \(inventory.engine.name): "
+                    + "covey up cannot change a cluster's engine")
         }
     }
 
@@ -187,15 +190,15 @@ struct UpCommand {
             events.tell("cluster \(inventory.name): creating it with \(plan.members.joined(separator: ", "))")
             ledger = Ledger.pending(inventory, token: newToken())
         case .restart(let names):
-            events.tell("cluster \(inventory.name): an interrupted bootstrap lost data; beginning again")
+            events.tell("cluster \(inventory.name): an interrupted bootstrap lost data; starting over")
             let stamp = String(Clock.wall() / 1_000_000_000)
             for name in names {
                 let place = try system { () throws(PKIError) in try folder.quarantine(name, stamp: stamp) }
-                events.tell(name, "its data was moved to \(place)")
+                events.tell(name, "data quarantined: \(place)")
             }
             ledger = Ledger.pending(inventory, token: newToken())
         }
-        for left in plan.leftOut { events.tell(left.name, "is left out: \(left.reason)") }
+        for left in plan.leftOut { events.tell(left.name, "skipped: \(left.reason)") }
         guard var record = ledger else { unreachable("only a bootstrap begins without a ledger") }
         try system { () throws(PKIError) in
             if record.state == .pending {
@@ -290,7 +293,7 @@ struct UpCommand {
         if page == "off" { return nil }
         let feed = StatusPageFeed(loop, gateway, look, source: "covey up")
         do throws(StatusPageFeed.Refusal) { try feed.listen(page, .thisMachine) } catch {
-            throw Refused(code: 3, text: "--page \(page): \(error.text)")
+            throw Refused(code: 3, text: "--status-page \(page): \(error.text)")
         }
         return feed
     }
@@ -305,7 +308,7 @@ struct UpCommand {
 
     private func ownProgram() throws(Refused) -> String {
         guard let path = MemberProcess.ownProgram() else {
-            throw Refused(code: 1, text: "cannot find this program in /proc")
+            throw Refused(code: 1, text: "cannot find the covey binary through /proc/self/exe")
         }
         return path
     }

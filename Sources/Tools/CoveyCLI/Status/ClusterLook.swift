@@ -75,8 +75,8 @@ struct ClusterLook: Sendable {
         case .outside where !credentials.areNone && !KeyFile.exists(credentials.certificate):
             throw UpCommand.Refused(
                 code: ClusterReport.Level.unknown.exitCode,
-                text: "this machine has no certificate that cluster \(inventory.name) knows (\(credentials.certificate)), so nobody was "
-                    + "asked. To work on the cluster from here: covey operator request NAME")
+                text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
+                    + "(\(credentials.certificate)). To manage the cluster from here: covey operator request NAME")
         case .host, .outside: break
         }
     }
@@ -102,10 +102,10 @@ struct ClusterLook: Sendable {
             evidence.certificates = localCertificates()
             evidence.disks = localDisks()
             if FolderLock.holder(of: folder.lock).isEmpty {
-                notes.append("no `covey up` runs it; start it: covey up \(file.path)")
+                notes.append("`covey up` is not running; start it: covey up \(file.path)")
             }
         case .fleet:
-            guard let agents else { unreachable("agents are asked from here") }
+            guard let agents else { unreachable("an operator's machine has an agent client") }
             // Asked at the same time, because the members are known only after the agents have answered.
             async let answers = [String: MemberView].observe(inventory.hosts, gateway)
             let hosts = inventory.hosts.map(\.name)
@@ -119,7 +119,7 @@ struct ClusterLook: Sendable {
             if evidence.ledger == nil && !evidence.isBlind && evidence.silentAgents.isEmpty {
                 let news = evidence.news.map { "\n  - \($0)" }.joined()
                 throw UpCommand.Refused(
-                    code: 3, text: "no agent knows a cluster \(inventory.name); make it: \(evidence.applyCommand)\(news)")
+                    code: 3, text: "no agent has a record of cluster \(inventory.name); create it: \(evidence.applyCommand)\(news)")
             }
             evidence.ledger = evidence.ledger ?? memory.ledger
         case .host(let folder):
@@ -172,11 +172,11 @@ struct ClusterLook: Sendable {
     private func localLedger() throws(UpCommand.Refused) -> Ledger {
         guard KeyFile.exists(folder.ledger) else {
             throw UpCommand.Refused(
-                code: 3, text: "there is no cluster \(inventory.name) in \(folder.root); make it: covey up \(file.path)"
+                code: 3, text: "there is no cluster \(inventory.name) in \(folder.root); create it: covey up \(file.path)"
             )
         }
         guard let ledger = try Ledger.load(folder.ledger) else {
-            throw UpCommand.Refused(code: 1, text: "\(folder.ledger) cannot be read as a ledger")
+            throw UpCommand.Refused(code: 1, text: "\(folder.ledger) is not a valid membership ledger")
         }
         return ledger
     }
@@ -217,7 +217,7 @@ struct ClusterLook: Sendable {
         var certificates: [String: Int64] = [:]
         for (host, agent) in seen {
             if !agent.host.isEmpty, agent.host != host {
-                evidence.news.append("\(host) was enrolled as \(agent.host): write that name in the inventory")
+                evidence.news.append("\(host) was enrolled as \(agent.host): use that name in the inventory")
             }
             // The one that ends first is the one that counts.
             certificates[host] = agent.certificates.map { $0.notAfter - now }.min()
@@ -231,7 +231,7 @@ struct ClusterLook: Sendable {
                 evidence.units[host] =
                     "\(unit.isMasked ? "masked" : unit.active) (exit \(unit.exitStatus))"
                     // Whoever is in trouble is told of below, in better words.
-                    + (unit.lastWords.isEmpty || evidence.troubles[host] != nil ? "" : ", and it said: \(unit.lastWords)")
+                    + (unit.lastWords.isEmpty || evidence.troubles[host] != nil ? "" : ", last error: \(unit.lastWords)")
             }
         }
         evidence.certificates = certificates

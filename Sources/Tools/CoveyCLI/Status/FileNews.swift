@@ -12,7 +12,7 @@ enum FileNews {
         var hosts: [String: [String]] = [:]
         for (host, agent) in seen.sorted(by: { $0.key < $1.key }) {
             guard let file = agent.file else { continue }
-            let text = file.problem.isEmpty ? file.news : "not used: \(file.problem)"
+            let text = file.problem.isEmpty ? file.news : "ignored: \(file.problem)"
             guard !text.isEmpty, !file.isSettled || !file.problem.isEmpty else { continue }
             hosts["\(file.path) \(text)", default: []].append(host)
         }

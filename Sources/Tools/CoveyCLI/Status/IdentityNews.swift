@@ -13,13 +13,13 @@ enum IdentityNews {
         return seen.sorted { $0.key < $1.key }.compactMap { host, agent in
             guard let own = agent.agentCertificate else { return nil }
             if !own.problem.isEmpty {
-                return "the identity of the agent of \(host) \(own.problem); \(AgentIdentity.wayBack(host))"
+                return "the agent certificate of \(host) \(own.problem); \(AgentIdentity.wayBack(host))"
             }
             let age = AgentIdentity.rules(inventory, host).age(own.notBefore, own.notAfter, now: now)
             let failed = agent.isAgentRenewalFailing
             if age == .fresh || age == .due && renewsItself && !failed { return nil }
-            return "the identity of the agent of \(host) is valid for \(ClusterReport.age(own.notAfter - now)) more: "
-                + "covey certs renew \(host)" + (failed ? "; renewal \(agent.agentRenewal)" : "")
+            return "the agent certificate of \(host) expires in \(ClusterReport.age(own.notAfter - now)): covey certs renew \(host)"
+                + (failed ? "; renewal \(agent.agentRenewal)" : "")
         }
     }
 }

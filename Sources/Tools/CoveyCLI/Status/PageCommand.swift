@@ -13,13 +13,13 @@ extension Verb {
         Command(
             "ui", Options.inventory, "show the cluster's status page in a browser",
             description: """
-                Prints a link to a page on this machine, and serves it until Ctrl-C. The link opens once, for the browser that opens it
-                first, within ten minutes. The page shows what `covey status` says, the last hours, and what is being done; it changes
-                nothing.
+                Prints a link to a page on this machine, and serves it until Ctrl-C. The link is valid for ten minutes, and only for
+                the first browser that opens it. The page is read-only and shows `covey status`, recent metrics and the current
+                operation.
                 """,
             options: [
                 Options.localFile, Options.localState,
-                Option("listen", .text, "ADDRESS:PORT of this machine; without it a free port."),
+                Option("listen", .text, "Loopback ADDRESS:PORT to listen on. Default: a free port."),
             ]), tellsWarnings: false
     ) { file, values in
         do {
@@ -32,7 +32,7 @@ extension Verb {
             let feed = StatusPageFeed(loop, gateway, look, agents: try look.agents(), source: "this machine")
             try feed.listen(values.isSet("listen") ? values.text("listen") : "127.0.0.1:0", .link)
             if Output.isForPrograms.isMarked { Output.json(["page": .string(feed.address)]) } else { Output.data("\(feed.address)\n") }
-            Output.error("opens once, in one browser; Ctrl-C ends it\n")
+            Output.error("the link works once, in one browser; press Ctrl-C to stop\n")
             feed.begin()
             loop.run()
             gateway.stop()

@@ -11,9 +11,9 @@ extension Verb {
         Command(
             "status", Options.inventory, "show the members of a cluster and their health",
             description: """
-                The members are those of the ledger. If the inventory differs, a line says what to write there.
-                Exit codes: 0 HEALTHY, 11 DEGRADED, 12 AT-RISK, 13 NO-QUORUM, 14 UNKNOWN, 3 no such cluster; with
-                --detailed-exitcode, 10 for a healthy cluster that differs from its inventory.
+                Membership is read from the ledger. If the inventory differs, the output shows what to change in it.
+                Exit codes: 0 HEALTHY, 11 DEGRADED, 12 AT-RISK, 13 NO-QUORUM, 14 UNKNOWN, 3 no such cluster;
+                with --detailed-exitcode, 10 for a healthy cluster that differs from its inventory.
                 """,
             options: [
                 Options.localFile, Options.localState,
@@ -21,7 +21,7 @@ extension Verb {
                 Option(
                     "watch", .bool, shorthand: "w",
                     "Repeat until Ctrl-C: redraw the screen, or print a line for each change when piped."),
-                Option("cacert", .text, "The authority for clients, if it is not in its usual place."),
+                Option("cacert", .text, "Client CA bundle, if it is not in the default location."),
                 Option("cert", .text, "The operator's certificate."), Option("key", .text, "The operator's key."),
             ]), tellsWarnings: false
     ) { file, values in

@@ -64,7 +64,7 @@ final class StatusPageFeed: @unchecked Sendable {
                 return
             } catch { if place == places.last { throw Refusal(text: "\(error)") } }
         }
-        throw Refusal(text: "want ADDRESS:PORT of this machine, such as 127.0.0.1:\(Self.usualPort)")
+        throw Refusal(text: "expected a loopback ADDRESS:PORT, such as 127.0.0.1:\(Self.usualPort)")
     }
 
     func begin() {

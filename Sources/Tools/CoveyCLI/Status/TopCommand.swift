@@ -14,15 +14,15 @@ import Primitives
 extension Verb {
     static let top = Verb.local(
         Command(
-            "top", Options.inventory, "how busy the members are, live",
+            "top", Options.inventory, "show the members' load, live",
             description: """
-                Writes and reads a second, within which time 99 of 100 writes and syncs of the log ended, slow requests, what each member
-                takes, where most was written in the last hour and what grew, and which clients ask most. On a terminal until Ctrl-C; once
-                where it is piped.
+                Shows writes and reads per second, p99 write and WAL fsync latency, slow requests, each member's resource usage, the
+                prefixes that were written and grew most in the last hour, and the busiest clients. Refreshes until Ctrl-C on a
+                terminal, and prints once when piped.
                 """,
             options: [
                 Options.localFile, Options.localState,
-                Option("interval", .duration, default: "2s", "Time between two readings."),
+                Option("interval", .duration, default: "2s", "Time between two samples."),
                 Option(
                     "keys", .bool,
                     "Also show which prefixes change most. This watches all keys, which costs a member as much as any watcher."),
@@ -30,7 +30,7 @@ extension Verb {
     ) { file, values in
         let interval = values.duration("interval")
         guard interval >= GoDuration.second / 10, interval <= 60 * GoDuration.second else {
-            Output.problem("--interval is 100ms to 1m", of: "top")
+            Output.problem("--interval must be between 100ms and 1m", of: "top")
             return 2
         }
         return TopCommand(
