@@ -140,17 +140,34 @@ let package = Package(
                 "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
         module(
+            "Certificates", "Sources/Cluster/Certificates",
+            ["CLI", "CLinux", "Crypto", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf"]),
+        module(
+            "AgentAPI", "Sources/Cluster/AgentAPI",
+            [
+                "Certificates", "CoveyClient", "Crypto", "GRPC", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf",
+                "Recovery",
+            ]),
+        module(
             "Operations", "Sources/Cluster/Operations",
             [
-                "BackupModel", "CLI", "CLinux", "Compatibility", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1", "Inventory", "JSON",
-                "Linux", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry", "Transport", "YAML",
+                "AgentAPI", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "CoveyClient", "Crypto", "Formats", "HTTP1",
+                "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf", "Recovery", "StateMachine", "TLS", "Telemetry",
+                "Transport", "YAML",
+            ]),
+        module(
+            "Host", "Sources/Cluster/Host",
+            [
+                "AgentAPI", "Backup", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto",
+                "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd",
+                "YAML",
             ]),
         module(
             "Agent", "Sources/Cluster/Agent",
             [
-                "Backup", "BackupModel", "CLI", "CLinux", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats", "GRPC", "HTTP1",
-                "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS", "Telemetry",
-                "Transport", "YAML",
+                "AgentAPI", "Backup", "CLI", "CLinux", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto", "GRPC", "HTTP1",
+                "Host", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd", "TLS",
+                "Telemetry", "Transport", "YAML",
             ]),
         module(
             "Console", "Sources/Cluster/Console",
@@ -179,9 +196,9 @@ let package = Package(
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
-                "Backup", "BackupModel", "BackupTargets", "CLI", "CLinux", "Compatibility", "Console", "CoveyClient", "Crypto", "Formats",
-                "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "TLS", "Telemetry",
-                "Transport",
+                "AgentAPI", "Backup", "BackupModel", "BackupTargets", "CLI", "CLinux", "Certificates", "Compatibility", "Console",
+                "CoveyClient", "Crypto", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
+                "Recovery", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -264,9 +281,9 @@ let package = Package(
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Agent", "BackupModel", "CLI", "Console", "CoveyCLI", "Crypto", "Daemon", "Formats", "GRPC", "HTTP1", "Inventory",
-                "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
-                "Telemetry", "TestSupport", "Transport", "YAML", "covey",
+                "Agent", "AgentAPI", "BackupModel", "CLI", "Certificates", "Console", "CoveyCLI", "Crypto", "Daemon", "Formats", "GRPC",
+                "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner", "Primitives",
+                "Protobuf", "Recovery", "Telemetry", "TestSupport", "Transport", "YAML", "covey",
             ], data: true),
         tests("ClusterTests", "Tests/Unit/Cluster", ["TestSupport", "covey", "covey-fuzz"]),
         tests(

@@ -84,10 +84,12 @@ private func imports(_ line: Substring) -> String? {
 
     /// The agent and the operator's commands share the planner and the operations, and do not know each other.
     @Test func `only the control plane imports the control plane`() {
-        let layers = ["Planner", "Operations", "Agent", "CoveyCLI"]
+        let layers = ["Planner", "Certificates", "AgentAPI", "Operations", "Host", "Agent", "CoveyCLI"]
+        let shared = ["Planner", "Certificates", "AgentAPI", "Operations"]
         let allowed = [
-            "Cluster/Planner": [], "Cluster/Operations": ["Planner"], "Cluster/Agent": ["Planner", "Operations"],
-            "Tools/CoveyCLI": ["Planner", "Operations"], "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
+            "Cluster/Planner": [], "Cluster/Certificates": ["Planner"], "Cluster/AgentAPI": ["Planner", "Certificates"],
+            "Cluster/Operations": ["Planner", "Certificates", "AgentAPI"], "Cluster/Host": shared, "Cluster/Agent": shared + ["Host"],
+            "Tools/CoveyCLI": shared, "Base": [], "Net": [], "Store": [], "Server": [], "Client": [],
             "Tools/EtcdToolSupport": [], "Tools/Etcdctl": [], "Tools/Etcdutl": [],
         ]
         for (directory, below) in allowed {

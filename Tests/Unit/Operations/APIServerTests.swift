@@ -10,6 +10,7 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Host
 
 @Suite struct APIServerTests {
     private let keeper: HostKeeper
@@ -39,7 +40,7 @@ import Testing
         try keeper.carryOut(StartAPIServerStep.self, Ordered(StartAPIServer(), header: header), by: "operator")
     }
 
-    @Test func `its manifest is set aside and comes back, once`() throws {
+    @Test func `stopping and starting move the manifest aside and back, idempotently`() throws {
         #expect(throws: GRPCStatus.self, "there is none") { try stop() }
         #expect(places.sight() == nil)
         try place(places.manifest)
@@ -51,7 +52,7 @@ import Testing
         #expect(places.isPlaced && !places.isSetAside)
     }
 
-    @Test func `with two manifests nobody guesses`() throws {
+    @Test func `two manifests are an error`() throws {
         try place(places.manifest)
         try place(places.aside)
         #expect(throws: GRPCStatus.self) { try stop() }
@@ -59,7 +60,7 @@ import Testing
         #expect(places.isPlaced && places.isSetAside)
     }
 
-    @Test func `nobody listens where its manifest says`() throws {
+    @Test func `a closed API server port is reported as not listening`() throws {
         try place(places.aside)
         try place(keeper.folders.kubernetes + "/pki/ca.crt")
         try KeyFile.write(

@@ -12,6 +12,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -50,7 +51,7 @@ import Testing
         try keeper.acquaintances.describe(AgentPB.DescribeRequest(dataDirectory: data, program: program), by: caller)
     }
 
-    @Test func `an agent has no program run but what an inventory on this host names`() throws {
+    @Test func `an agent may only probe binaries that an inventory on this host names`() throws {
         let mark = folder + "/ran"
         let strange = try program("strange", "touch \(mark)")
         let known = try program("known")
@@ -64,7 +65,7 @@ import Testing
         #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && KeyFile.exists(mark))
     }
 
-    @Test func `agents of hosts that no inventory here names any more are nobody`() throws {
+    @Test func `agents of hosts that are in no local inventory are rejected`() throws {
         #expect(
             refusal { try keeper.acquaintances.admit("agent:kv9") } == nil,
             "a host that was told nothing yet knows nobody, and keeps nothing")
@@ -80,7 +81,7 @@ import Testing
     }
 
     @Test(.enabled(if: geteuid() == 0))
-    func `a program that is asked what it is runs as nobody, knows nothing of us, and is not waited for`() throws {
+    func `a version probe runs unprivileged, with a clean environment and a timeout`() throws {
         let curious = try program(
             "curious", "echo \"$(id -u) $(id -G) $(env | grep -vc '^PWD=\\|^_=\\|^SHLVL=') $(ls /sys/class/net | wc -l)\"")
         let answer = try #require(ProgramTrial.child.firstLine(curious))

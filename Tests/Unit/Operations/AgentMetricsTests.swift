@@ -12,6 +12,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -49,7 +50,7 @@ import Testing
         metrics.text.split(separator: "\n").filter { !$0.hasPrefix("#") }
     }
 
-    @Test func `a cluster is told by its level, its margins and the age of that`() throws {
+    @Test func `cluster metrics report health, failure tolerance and observation age`() throws {
         let metrics = AgentMetrics(host: "kv1") { (monotonic: 9_000_000_000, wall: 1_060) }
         metrics.saw(try sight(at: 4_000_000_000))
         metrics.sawAgentCertificate(secondsLeft: 77)
@@ -82,7 +83,7 @@ import Testing
         return BackupAge(report, schedule, now: start + 90)
     }
 
-    @Test func `what was not seen is unknown, and what is gone is not told`() throws {
+    @Test func `an unobserved cluster is unknown, and a removed cluster has no metrics`() throws {
         let metrics = AgentMetrics(host: "kv1")
         var blind = try sight()
         blind.report = nil
@@ -93,7 +94,7 @@ import Testing
         #expect(!metrics.text.contains("\"main\""))
     }
 
-    @Test func `every metric that alerts and dashboards name is told by an agent or a member`() throws {
+    @Test func `every metric used by alerts and dashboards is exported by an agent or a member`() throws {
         let metrics = AgentMetrics(host: "kv1")
         metrics.saw(try sight())
         let server = ServerMetrics()
@@ -123,7 +124,7 @@ import Testing
         #expect(named.subtracting(families).sorted() == [])
     }
 
-    @Test func `what it tells of the disk is read again by who may not ask it`() throws {
+    @Test func `disk metrics can be parsed back from the public metrics endpoint`() throws {
         let metrics = AgentMetrics(host: "kv1")
         metrics.saw(try sight())
         #expect(HostPage(metrics.text, of: "main").syncTime == 12_500_000)

@@ -10,7 +10,10 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import AgentAPI
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -40,7 +43,7 @@ import Testing
         } catch let error as JoinCommand.Refused { return error.description }
     }
 
-    @Test func `a host goes over to another authority only by a token that was printed on it, once`() throws {
+    @Test func `changing a host's CA requires a single-use token created on that host`() throws {
         let (first, second) = (try FleetAuthorities.making(machine("a"), inventory), try FleetAuthorities.making(machine("b"), inventory))
         #expect(try enroll(first) == nil)
         #expect(try enroll(first) == nil, "its own authority may do so again")
@@ -57,14 +60,14 @@ import Testing
         #expect(try enroll(first, release: token)?.contains("already") == true)
     }
 
-    @Test func `authorities are made by an enrolment and by nothing else`() throws {
+    @Test func `only enrollment creates CAs`() throws {
         let failure = #expect(throws: PKIError.self) { try FleetAuthorities(machine("c"), inventory) }
         #expect(failure.map { "\($0)" }?.contains("covey operator request") == true)
         #expect(!KeyFile.exists(machine("c").root), "nothing is left that looks like one")
         #expect(throws: PKIError.self) { try FleetIdentity.ofOperator(machine("c"), inventory) }
     }
 
-    @Test func `an operator is let in without the authorities, under a name that nobody else can take`() throws {
+    @Test func `an operator gets access without the CA keys, under a reserved name`() throws {
         let root = try FleetAuthorities.making(machine("a"), inventory)
         let theirs = machine("colleague")
         var request = try OperatorGrant.request("alice", "main", theirs)
@@ -85,7 +88,7 @@ import Testing
         #expect(throws: PKIError.self) { try grant.accept(machine("stranger")) }
     }
 
-    @Test func `what was revoked stays so, is told once, and reaches the files servers look at`() throws {
+    @Test func `revocations persist, are listed once, and reach the servers' CRL files`() throws {
         var now: Int64 = 1_700_000_000
         let keeper = HostKeeper(
             folders, HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend(), time: { now })

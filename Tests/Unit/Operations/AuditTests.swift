@@ -9,7 +9,9 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -32,7 +34,7 @@ import Testing
         try AuditReading.last(folder, 1000).split(separator: 0x0a).compactMap { AuditChain.read($0)?.json["step"]?.string }
     }
 
-    @Test func `records follow each other over restarts and files, and the oldest file goes with a word about it`() throws {
+    @Test func `the chain continues across restarts and files, and deleting the oldest file is recorded`() throws {
         var first = try log(bytesMax: 600, filesMax: 3)
         try write(["a", "b", "c"], &first)
         var second = try log(bytesMax: 600, filesMax: 3)
@@ -48,7 +50,7 @@ import Testing
         #expect(try check().broken?.what.contains("older records are gone") == true)
     }
 
-    @Test func `a torn record is cut off wherever it was torn, and a record says so`() throws {
+    @Test func `a torn record is truncated at any offset, and the truncation is recorded`() throws {
         var log = try log()
         try write(["a", "b"], &log)
         let keep = try KeyFile.read(file()).bytes.count
@@ -70,7 +72,7 @@ import Testing
         #expect(try check().broken == nil)
     }
 
-    @Test func `a changed, missing, added or reordered record is named`() throws {
+    @Test func `a changed, missing, added or reordered record is identified`() throws {
         var log = try log()
         try write(["a", "b", "c", "d"], &log)
         let lines = try KeyFile.read(file()).bytes.split(separator: 0x0a).map { Array($0) + [0x0a] }
@@ -99,7 +101,7 @@ import Testing
         #expect(try check(anchor).broken?.what.contains("is gone") == true)
     }
 
-    @Test func `a log copied from another host is not taken for this one's`() throws {
+    @Test func `a log copied from another host is rejected`() throws {
         var log = try log(host: "kv2")
         try write(["a", "b"], &log)
         #expect(try check().broken == nil, "a copy of which nobody knows whose it is")
@@ -114,7 +116,7 @@ import Testing
         #expect(try self.log().damage != nil && steps() == ["a", "b", "audit", "c"])
     }
 
-    @Test func `a host that was enrolled again may begin a new log, once`() throws {
+    @Test func `a re-enrolled host may start a new log once`() throws {
         let machine = StateFolder(folder, cluster: "main")
         try machine.make()
         AuditMemory(machine).enrolled("kv1")
@@ -130,7 +132,7 @@ import Testing
         #expect(!AuditMemory(machine).wasEnrolledAgain("kv1") && AuditMemory(machine).anchor("kv2") != nil)
     }
 
-    @Test func `a log that does not hold is left as it is, and a new file begins that says so, once`() throws {
+    @Test func `a corrupt log is preserved, and a new file records the corruption once`() throws {
         var log = try log()
         try write(["a", "b", "c"], &log)
         var bytes = try KeyFile.read(file()).bytes
@@ -145,7 +147,7 @@ import Testing
         #expect(try check().broken?.record == 0)
     }
 
-    @Test func `secrets and endless texts do not get in`() throws {
+    @Test func `secrets are redacted and long texts are truncated`() throws {
         var log = try log()
         let key = String(decoding: try PrivateKey.generate().pem, as: UTF8.self)
         try log.append([.init("result", .string("cannot read " + key))], at: 1)
@@ -190,7 +192,7 @@ import Testing
         _ = try keeper.control(AgentPB.ControlRequest(header: header, verbs: [.pause], reason: "maintenance"))
     }
 
-    @Test func `who, from where, what, overrides with reasons, refusals and results are recorded`() throws {
+    @Test func `caller, address, action, overrides, refusals and results are recorded`() throws {
         let keeper = keeper()
         #expect(try claim(keeper, 1))
         try pause(keeper, 1)
@@ -209,7 +211,7 @@ import Testing
         #expect(seen.auditCount == 6 && seen.auditDamage.isEmpty)
     }
 
-    @Test func `what the journal has and a crash kept from the audit log is copied, once`() throws {
+    @Test func `journal records that a crash kept from the audit log are copied once`() throws {
         let first = keeper()
         #expect(try claim(first, 1))
         let path = folder + "/var/lib/covey-agent/main/journal"
@@ -223,7 +225,7 @@ import Testing
         #expect(try told("step").count == 7)
     }
 
-    @Test func `a step is not done when it cannot be recorded`() throws {
+    @Test func `a step does not run if it cannot be recorded`() throws {
         let keeper = keeper()
         #expect(try claim(keeper, 1))
         let audit = folder + "/var/lib/covey-agent/main/audit"
@@ -232,7 +234,7 @@ import Testing
         #expect(!KeyFile.exists(folder + "/var/lib/covey-agent/main/paused"))
     }
 
-    @Test func `the log is read in pieces as it is on the disk`() throws {
+    @Test func `the log is read in chunks, byte for byte`() throws {
         let keeper = keeper()
         #expect(try claim(keeper, 1))
         var chain = AuditChain()

@@ -1,7 +1,9 @@
+import Certificates
 import Crypto
 import Glibc
 import Inventory
 import InventorySupport
+import Linux
 import Operations
 import Primitives
 import TestSupport
@@ -18,7 +20,7 @@ import Testing
         StateFolder("\(base)/\(machine)", cluster: cluster)
     }
 
-    @Test func `another machine goes on with them, also in the middle of an exchange`() throws {
+    @Test func `another machine can import the CAs, even during a rotation`() throws {
         let inventory = try inventory(threeHosts)
         let made = try FleetAuthorities.making(folder("one"), inventory)
         var shelf = try AuthorityShelf(folder("one").pki, .peer)

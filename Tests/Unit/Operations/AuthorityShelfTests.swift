@@ -1,6 +1,8 @@
+import Certificates
 import Crypto
 import Glibc
 import JSON
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -26,7 +28,7 @@ import Testing
             key: PrivateKey.load("\(folder)/\(role)-ca.key", mustBePrivate: true))
     }
 
-    @Test func `from one to the next, accepted by those who know only the one before`() throws {
+    @Test func `after a rotation, clients that trust only the previous CA accept new certificates`() throws {
         var shelf = try begin(.client)
         let old = shelf.current
         try shelf.makeNext(now: now, seconds: 86_400)
@@ -52,7 +54,7 @@ import Testing
         #expect(shelf.current.commonName == "main client CA G3" && shelf.bridge.isEmpty)
     }
 
-    @Test func `a crash between two renames leaves one authority with its own key`() throws {
+    @Test func `a crash between two renames leaves one CA with its matching key`() throws {
         var shelf = try begin(.peer)
         try shelf.makeNext(now: now, seconds: 86_400)
         // As `takeOver` leaves it before its first rename, and between the two.
@@ -71,7 +73,7 @@ import Testing
         }
     }
 
-    @Test func `who still needs it, by the word of a member`() throws {
+    @Test func `members report which clients still need the old CA`() throws {
         func client(_ subject: String, _ authority: String, open: Int, last: Int64, _ address: String = "10.0.0.9") -> JSONValue {
             .object([
                 .init("authority", .string("CN=\(authority),O=main")), .init("subject", .string(subject)),

@@ -10,6 +10,7 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Host
 @testable import Operations
 @testable import Planner
 

@@ -7,6 +7,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 
 /// What holds for all commands of the operator and of hosts, whatever they do.
@@ -26,7 +27,7 @@ import Testing
         Case(words: ["restart", "kv1", "kv2"], complaint: "this command takes only [HOST]: kv2"),
         Case(words: ["enroll", "--ttl", "1m"], complaint: "--ttl has no effect without --token"),
         Case(words: ["schema", "now"], complaint: "this command takes no arguments: now"), Case(words: ["certs", "renew", "a", "b", "c"]),
-    ]) func `what would do nothing is refused`(_ example: Case) throws {
+    ]) func `options that would have no effect are rejected`(_ example: Case) throws {
         guard case .run(let command) = try CommandLineParser(Self.tree.command, prefixMatching: false).parse(example.words) else {
             Issue.record("\(example.words) is help")
             return
@@ -53,7 +54,7 @@ import Testing
         #expect(run.status == 0 && run.output.lowercased().contains("usage"), "\(run.output)")
     }
 
-    @Test func `help has no heading without anything below it`() {
+    @Test func `help has no empty sections`() {
         let usage = GroupedUsage(root: Self.tree.command, version: "1", apiVersion: "3.5")
         for command in Self.tree.command.commands {
             let lines = usage.text([command.name], command).split(separator: "\n", omittingEmptySubsequences: false)
@@ -76,7 +77,7 @@ import Testing
         }
     }
 
-    @Test func `every command answers programs with one document, and so do its errors`() throws {
+    @Test func `with JSON output every command prints exactly one document, also on errors`() throws {
         let folder = temporaryFolder("commands")
         try KeyFile.makeFolder(folder)
         let commands = Self.all(below: Self.tree.command)

@@ -7,6 +7,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -80,12 +81,12 @@ import Testing
             isGivenUp: isGivenUp)
     }
 
-    @Test func `bare hosts of one mind are made a cluster by exactly one of them`() throws {
+    @Test func `exactly one of several new hosts with the same inventory coordinates the bootstrap`() throws {
         let file = try Self.file(1, Self.three + ["kv4 spare"])
         #expect(all(file, agents(file)) == ["conducts anew", "follows kv1", "follows kv1", "follows kv1"])
     }
 
-    @Test func `nothing begins while one host is silent, has no file, another one, or one with an error`() throws {
+    @Test func `nothing starts while a host is unreachable or has a missing, different or invalid inventory`() throws {
         let file = try Self.file(2, Self.three + ["kv4 spare"])
         let other = try Self.file(1, Self.three + ["kv4 spare"], quota: "2GiB")
         for changed in ["kv3", "kv4"] {
@@ -113,7 +114,7 @@ import Testing
         #expect(text(decide("kv1", file, seen)).contains("kv2 does not answer; kv3 has no such file"), "all are named")
     }
 
-    @Test func `what is in effect is left alone, and only a higher generation changes it`() throws {
+    @Test func `only a higher generation changes the active inventory`() throws {
         let old = try Self.file(4, Self.three)
         #expect(text(decide("kv1", old, agents(old, inEffect: old))).hasPrefix("settled: in effect, generation 4"))
         for (generation, expected) in [
@@ -138,7 +139,7 @@ import Testing
         #expect(text(decide("kv1", single, seen)).contains("covey restart"), "downtime is an operator's decision")
     }
 
-    @Test func `members are added, and never taken out`() throws {
+    @Test func `members are added but never removed`() throws {
         let old = try Self.file(1, ["kv1"])
         let wider = try Self.file(2, Self.three)
         var seen = agents(wider, inEffect: old)
@@ -168,7 +169,7 @@ import Testing
         #expect(text(decide("kv1", three, seen)) == "settled: in effect; members were changed by hand since: without kv3, with kv4")
     }
 
-    @Test func `a paused cluster, and one an operator holds, converges nothing`() throws {
+    @Test func `a paused or operator-locked cluster is not reconciled`() throws {
         let file = try Self.file(1, Self.three)
         var seen = agents(file)
         seen["kv2"]?.paused = "the disk is being moved"
@@ -180,7 +181,7 @@ import Testing
         #expect(text(decide("kv1", file, seen)).contains("has not ended"), "an operator has resumed what agents began")
     }
 
-    @Test func `the conductor's death leaves an operation that is gone on with`() throws {
+    @Test func `an operation is resumed after its coordinator dies`() throws {
         let file = try Self.file(1, Self.three)
         var seen = agents(file)
         for name in seen.keys {
@@ -203,7 +204,7 @@ import Testing
         #expect(text(decide("kv1", file, seen)).hasPrefix("settled"))
     }
 
-    @Test func `no second cluster is made where one was, nor without who issues, nor after it was given up`() throws {
+    @Test func `no bootstrap over an earlier cluster, without an issuer, or after an abort`() throws {
         let file = try Self.file(1, Self.three)
         var seen = agents(file)
         seen["kv2"]?.hadLedger = true
@@ -229,12 +230,12 @@ import Testing
         #expect(text(decide("kv1", next, seen)).contains("ledgers of different clusters"))
     }
 
-    @Test func `a host the file does not name does nothing`() throws {
+    @Test func `a host that is not in the inventory does nothing`() throws {
         let file = try Self.file(1, Self.three)
         #expect(text(decide("kv9", file, agents(file))).contains("does not name this host"))
     }
 
-    @Test func `what fails is tried again later each time, and never later than the most`() {
+    @Test func `retries back off up to a limit`() {
         var backoff = ConvergenceBackoff()
         var last: UInt64 = 0
         for _ in 0..<12 {

@@ -50,7 +50,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `the same file on three hosts makes a cluster, and the next one changes it member by member`() throws {
+    func `the same inventory on three hosts creates a cluster, and a new one updates it member by member`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet
         // The one that conducts is killed while it makes the cluster.
@@ -130,7 +130,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `a cluster of one grows to three by the next file, although an agent is killed meanwhile`() throws {
+    func `a new inventory grows a cluster from one member to three, although an agent is killed`() throws {
         let hosts = try Hosts()
         let fleet = hosts.fleet
         // Where it is made to be a member it ends, after its server was started.

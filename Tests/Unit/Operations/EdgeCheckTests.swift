@@ -4,20 +4,21 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
 @Suite struct EdgeCheckTests {
-    @Test func `of an address nothing needs to be said`() {
+    @Test func `an IP address gets no resolution note`() {
         #expect(EdgeCheck.resolved("10.0.0.1") == "" && EdgeCheck.resolved("fd00::1") == "")
     }
 
-    @Test func `of a name it is said what it is here`() {
+    @Test func `a host name is reported with its addresses`() {
         let text = EdgeCheck.resolved("localhost")
         #expect(text.hasPrefix(" (localhost is ") && (text.contains("127.0.0.1") || text.contains("::1")), "\(text)")
     }
 
-    @Test func `a name nobody knows is called that`() {
+    @Test func `an unresolvable name is reported`() {
         // Reserved: RFC 6761.
         #expect(EdgeCheck.resolved("nobody.invalid").contains("nobody.invalid cannot be resolved on that host"))
     }

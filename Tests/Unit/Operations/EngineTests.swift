@@ -19,7 +19,7 @@ struct EngineTests {
         ("spec:\n  server: {program: /opt/etcd}\n", "spec:\n  server: {engine: etcd, program: /opt/etcd}\n"),
         ("spec:\n  server:\n    program: /opt/etcd\n", "spec:\n  server:\n    engine: etcd\n    program: /opt/etcd\n"),
     ])
-    func `one word of an inventory changes, and nothing else`(_ before: String, _ after: String) throws {
+    func `changing the engine edits only one word of the inventory`(_ before: String, _ after: String) throws {
         let (before, after) = ("metadata: {name: main}\n\(before)\(Self.hosts)", "metadata: {name: main}\n\(after)\(Self.hosts)")
         let file = try InventoryFile.parse(Array(before.utf8), "cluster.yaml")
         let other = file.inventory.engine.name == "covey" ? "etcd" : "covey"
@@ -37,7 +37,7 @@ struct EngineTests {
             ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "No cluster goes back to 3.4"),
             ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
         ] as [(String, String, String?)])
-    func `etcd starts in clusters of its release and below`(_ cluster: String, _ program: String, _ obstacle: String?) {
+    func `etcd can join clusters of its own version or older`(_ cluster: String, _ program: String, _ obstacle: String?) {
         let fit = EngineFit.toEtcd(cluster, ["kv1": "3.7.1", "kv2": program], path: "/usr/bin/etcd")
         if let obstacle { #expect(fit.obstacle?.contains(obstacle) == true, "\(fit)") } else { #expect(fit.obstacle == nil) }
     }
@@ -49,7 +49,7 @@ struct EngineTests {
             ("3.5.26", "3.7.1", "3.5.0", "Upgrade to 3.6 first", nil), ("3.6.14", "3.5.26", "3.6.0", "downgrade enable 3.5", nil),
             ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.7.1", "3.5.0", nil, nil),
         ] as [(String, String, String, String?, String?)])
-    func `one release of etcd follows another, from a late enough patch`(
+    func `an etcd upgrade needs the previous minor version at a recent enough patch`(
         _ now: String, _ next: String, _ cluster: String, _ obstacle: String?, _ note: String?
     ) {
         let step = EtcdStep(from: ["kv1": now, "kv2": next], to: ["kv1": next, "kv2": next], cluster: cluster)
@@ -57,12 +57,12 @@ struct EngineTests {
         #expect((step.note != nil) == (note != nil) && step.note?.contains(note ?? "") != false, "\(step)")
     }
 
-    @Test func `only servers of known releases are an engine`() {
+    @Test func `only known server versions are accepted as an engine`() {
         #expect(EtcdStep.version(saying: "etcd Version: 3.7.1") == "3.7.1")
         #expect(["etcd Version: 3.3.9", "covey 0.5.0", "etcd Version: 4.0.0", ""].allSatisfy { EtcdStep.version(saying: $0).isEmpty })
     }
 
-    @Test func `who leaves 3.4 hears that nobody comes back to it`() {
+    @Test func `migrating from etcd 3.4 warns that there is no way back`() {
         #expect(EngineFit.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
         #expect(EngineFit.toCovey("3.6.0").notes.first?.contains("stays open") == true)
     }

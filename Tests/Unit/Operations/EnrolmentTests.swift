@@ -6,7 +6,9 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -24,7 +26,7 @@ import Testing
         } catch { return error }
     }
 
-    @Test func `a token is good for its host, for its time, once`() throws {
+    @Test func `a token is valid once, for one host, until it expires`() throws {
         try withTokens { tokens in
             let token = try tokens.make(for: "kv1", lifetimeSeconds: 900, now: 1000)
             #expect(refusal(tokens, token, "kv2", now: 1100) == .otherHost(asked: "kv2", meant: "kv1"))
@@ -35,7 +37,7 @@ import Testing
         }
     }
 
-    @Test func `what is no token says nothing about those there are, and leaves its folder alone`() throws {
+    @Test func `an invalid token reveals nothing about valid ones and cannot escape the token directory`() throws {
         try withTokens { tokens in
             let token = try tokens.make(for: "kv1", lifetimeSeconds: 900, now: 1000)
             let id = String(token.prefix(8))
@@ -48,7 +50,7 @@ import Testing
         }
     }
 
-    @Test func `only a hash of the secret is kept`() throws {
+    @Test func `only a hash of the secret is stored`() throws {
         try withTokens { tokens in
             let token = try tokens.make(for: "kv1", lifetimeSeconds: 900, now: 1000)
             let path = "\(tokens.folder)/\(token.prefix(8)).json"
@@ -62,7 +64,7 @@ import Testing
         }
     }
 
-    @Test func `hosts join by the lines that are printed, and by no others`() throws {
+    @Test func `hosts can join only with the printed commands`() throws {
         let fleet = try FleetTests.Fleet()
         let waiting = UpProcess(
             [

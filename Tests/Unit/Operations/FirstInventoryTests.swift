@@ -4,7 +4,7 @@ import Testing
 @testable import CoveyCLI
 
 @Suite struct FirstInventoryTests {
-    @Test func `what init prints is right`() throws {
+    @Test func `init prints a valid inventory`() throws {
         #expect(try inventory(FirstInventory(name: "main", addresses: []).text).voters.count == 3)
         let hosts = try inventory(FirstInventory(name: "prod", addresses: ["10.0.0.1", "kv.example.com", "fd00::1"]).text).hosts
         #expect(hosts.map(\.clientURL) == ["https://10.0.0.1:2379", "https://kv.example.com:2379", "https://[fd00::1]:2379"])

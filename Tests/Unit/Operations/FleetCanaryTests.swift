@@ -47,7 +47,7 @@ extension FleetTests {
 
     /// Half a minute, for rules that seldom change, so it runs only when asked for (docs/HACKING.md).
     @Test(.enabled(if: RealTools.environment("CANARIES") == "true" && RealTools.required(RealTools.etcd35)))
-    func `a program whose calls fail, and one that changes data, are taken back`() throws {
+    func `a release that fails requests or corrupts data is rolled back`() throws {
         let fleet = try Fleet()
         let folder = fleet.folder
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(folder)/HOST").status == 0)

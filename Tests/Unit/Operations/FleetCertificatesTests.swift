@@ -7,7 +7,10 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import AgentAPI
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -38,7 +41,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `certificates renew by themselves, are seen on the wire, and expired ones are repaired`() throws {
+    func `certificates renew automatically, are served, and are repaired after expiry`() throws {
         let fleet = try FleetTests.Fleet(
             "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n2, n1]}}}\n")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
@@ -118,7 +121,7 @@ import Testing
         try KeyFile.write(leaf.pem, to: "\(folder)/agent.crt", mode: 0o644)
     }
 
-    @Test func `agents take operators from the authority itself only, and who ended is enrolled again`() async throws {
+    @Test func `agents accept operators only from the root CA, and an expired agent can be enrolled again`() async throws {
         let fleet = try FleetTests.Fleet()
         let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
         try #require(fleet.covey("enroll", "n1", "--remote-shell", through).status == 0)

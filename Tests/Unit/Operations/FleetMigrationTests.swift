@@ -14,7 +14,7 @@ extension FleetTests {
 
     /// Without TLS, as most small clusters are; drills walk those that have it.
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: ["3.5"] + RealTools.laterEtcd)
-    func `a cluster of etcd is walked to Covey, and back, and finds what was written`(_ which: String) throws {
+    func `an etcd cluster migrates to Covey and back without losing data`(_ which: String) throws {
         let program = try which == "3.5" ? #require(RealTools.etcd35) + "/etcd" : which
         let version = version(program)
         let fleet = try Fleet(

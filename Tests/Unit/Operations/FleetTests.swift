@@ -192,7 +192,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `a cluster is made although an agent is killed meanwhile, and its members are replaced living and dead`()
+    func `a bootstrap survives an agent crash, and live and dead members can be replaced`()
         throws
     {
         let fleet = try Fleet(server: "{accessLog: writes}")
@@ -268,7 +268,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)), arguments: ["3.5", "3.4"] + RealTools.laterEtcd)
-    func `upstream's server is made a cluster, replaced and restarted as ours is`(_ which: String) throws {
+    func `bootstrap, replacement and restart also work with upstream etcd`(_ which: String) throws {
         let known = which == "3.5" ? RealTools.etcd35.map { $0 + "/etcd" } : RealTools.etcd34Server
         let program = try #require(which.hasPrefix("/") ? which : known)
         let version = version(program)
@@ -385,7 +385,7 @@ import Testing
         expectUntouched(fleet.covey("apply"), status: 3, "only one host has recorded its removal")
     }
 
-    @Test func `a bootstrap over data nobody knows is refused, and one that was begun can be given up`() throws {
+    @Test func `a bootstrap over unknown data is refused, and an unfinished one can be aborted`() throws {
         let fleet = try Fleet()
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }

@@ -9,6 +9,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -16,7 +17,7 @@ import Testing
     typealias Fleet = FleetTests.Fleet
     private static let holders = "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n1]}}}\n"
 
-    @Test func `a fresh checkout takes nothing over, a colleague is let in and out, and a removed host is refused`() throws {
+    @Test func `a fresh checkout cannot take over, an operator is added and revoked, and a removed host is rejected`() throws {
         let fleet = try Fleet(Self.holders)
         let through = "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST"
         let enrolled = fleet.covey("enroll", "--remote-shell", through)

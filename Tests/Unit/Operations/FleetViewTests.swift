@@ -25,7 +25,7 @@ import Testing
         return ledger
     }
 
-    @Test func `a cluster that serves is not void, whatever an agent says was given up`() {
+    @Test func `a healthy cluster is not discarded on one agent's claim`() {
         func agent(_ token: String?, voided: [String] = []) -> AgentPB.ObserveResponse {
             AgentPB.ObserveResponse(
                 ledger: token.map { PrettyJSON.text(ledger(["kv1", "kv2"], token: $0).json) } ?? "", voided: voided)
@@ -41,7 +41,7 @@ import Testing
         #expect(!view.isVoid(ledger(["kv1"], token: "main-2")))
     }
 
-    @Test func `only a signed notice of replacement voids a cluster that serves`() {
+    @Test func `only a signed replacement record discards a healthy cluster`() {
         let live = ledger(["kv1", "kv2", "kv3"], token: "main-1")
         var forged = ledger(["kv3"], token: "main-2")
         forged.replaced = [Ledger.Predecessor(token: live.token, notice: "x", certificate: "x")]

@@ -8,7 +8,9 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -31,7 +33,7 @@ import Testing
         return try FleetAuthorities.making(StateFolder(base, cluster: "main"), try inventory(threeHosts("tls: {clientCA: \(files)}")))
     }
 
-    @Test func `it issues what a managed one would, and the other stays managed`() throws {
+    @Test func `an external CA issues the same certificates as a managed one, and the other CA stays managed`() throws {
         let corp = try corporate()
         try write(corp)
         let authorities = try given()
@@ -47,7 +49,7 @@ import Testing
         #expect(issuing.pathLength == 0 && issuing.isAuthority)
     }
 
-    @Test func `one that allows no authority below it cannot have holders`() throws {
+    @Test func `a CA with path length 0 cannot have intermediate CAs`() throws {
         let key = try PrivateKey.generate()
         var profile = CertificateProfile(commonName: "Corp CA", usages: [], isAuthority: true, now: now, validitySeconds: Self.year)
         profile.pathLength = 0
@@ -59,7 +61,7 @@ import Testing
         #expect(try authorities.issue("server", host, csr.pem).commonName == host.name)
     }
 
-    @Test func `expired ones, leaves, keys of others and keys others can read are refused`() throws {
+    @Test func `expired CAs, leaf certificates, mismatched keys and world-readable keys are rejected`() throws {
         #expect(throws: PKIError.self) { try given() }
         try write(try corporate(ends: -1))
         #expect(throws: PKIError.self) { try given() }
@@ -77,7 +79,7 @@ import Testing
         #expect(!KeyFile.exists(base + "/main/client/client.crt"), "nothing was made")
     }
 
-    @Test func `the inventory names both files, or neither`() {
+    @Test func `the inventory must name both the certificate and the key`() {
         func complaint(_ settings: String) -> String { complaints(threeHosts("tls: {clientCA: \(settings)}")).joined() }
         #expect(complaint("{mode: files, certificate: /a.crt}").contains("mode files needs key.file"))
         #expect(complaint("{mode: files, key: {file: /a.key}}").contains("mode files needs certificate"))

@@ -13,7 +13,9 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -110,7 +112,7 @@ private struct Corporation {
         try KeyFile.read("\(folder)/\(name)").bytes == KeyFile.read("\(keeper.folders.tls("main"))/\(name)").bytes
     }
 
-    @Test func `two attempts in one second, with the same certificates, do not stand in each other's way`() throws {
+    @Test func `two installs of the same certificates within one second do not collide`() throws {
         for kind in [LeafKind.server, .client] { try put(kind) }
         try certify()
         let (link, serial) = (keeper.folders.tls("main"), "00112233445566")
@@ -139,7 +141,7 @@ private struct Corporation {
         #expect(try keeper.observe("main").voided.sorted() == ["main-1", "main-2"], "none was written over")
     }
 
-    @Test func `what is put on the host is taken with its bundle, and what replaces it later as well`() throws {
+    @Test func `external certificates are installed with their bundle, and so are later replacements`() throws {
         for kind in [LeafKind.server, .client] { try put(kind) }
         try certify()
         for name in ["server.crt", "server.key", "client.crt", "client.key", "client-ca.crt"] { #expect(try same(name), "\(name)") }
@@ -160,7 +162,7 @@ private struct Corporation {
         #expect(keeper.cluster("main").certificates.renewalOrder() == nil)
     }
 
-    @Test func `before it ends people are told what to do, and where`() throws {
+    @Test func `an expiry warning says what to do and where`() throws {
         for kind in [LeafKind.server, .client] { try put(kind, days: 20) }
         try certify()
         time.now += 14 * Corporation.day
@@ -170,7 +172,7 @@ private struct Corporation {
         #expect(keeper.cluster("main").certificates.news()?.level == .fail)
     }
 
-    @Test func `what is wrong with it names the file and what to do, and nothing of it is taken`() throws {
+    @Test func `an invalid external certificate is reported with its file and remedy, and nothing is installed`() throws {
         for kind in [LeafKind.server, .client] { try put(kind) }
         try certify()
         let used = try KeyFile.read(keeper.folders.tls("main") + "/server.crt").bytes
@@ -220,7 +222,7 @@ private struct Corporation {
         }
     }
 
-    @Test func `the operator shows what was made for him, and no authority is made up`() throws {
+    @Test func `the operator uses an external certificate, and no CA is created`() throws {
         let local = base + "/pki"
         let text = Self.text.replacing("/pki/kv", with: local)
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
@@ -241,7 +243,7 @@ private struct Corporation {
         #expect(throws: PKIError.self) { try ours.ensure() }
     }
 
-    @Test func `the inventory names the folder, and no holders`() {
+    @Test func `the inventory must name the directory and no intermediate CA hosts`() {
         func complaint(_ settings: String) -> String { complaints(threeHosts("tls: {peerCA: \(settings)}")).joined() }
         #expect(complaint("{mode: leaves}").contains("mode leaves needs folder"))
         #expect(complaint("{folder: /pki}").contains("goes with mode leaves only"))
@@ -253,7 +255,7 @@ private struct Corporation {
 
 @Suite(.serialized) struct FleetGivenLeafTests {
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `a cluster lives on certificates somebody else makes, and shows new ones as soon as they are there`() throws {
+    func `a cluster runs on external certificates and picks up new ones`() throws {
         let fleet = try FleetTests.Fleet()
         let pki = fleet.folder + "/pki"
         let modes = "  tls: {clientCA: {mode: leaves, folder: \(pki)}, peerCA: {mode: leaves, folder: \(pki)}}\n"

@@ -11,6 +11,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -54,7 +55,7 @@ import Testing
         _ = try keeper.render(AgentPB.RenderRequest(header: header, inventory: text, host: "kv1"))
     }
 
-    @Test func `it gets records, and no file that a server would read`() throws {
+    @Test func `an adopted member gets records but no server configuration`() throws {
         #expect(units.name("main") == "etcd.service")
         #expect(!KeyFile.exists(configuration) && KeyFile.exists(folder + "/etc/covey/main/cluster.yaml"))
         #expect(!backend.told.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.told)")
@@ -66,14 +67,14 @@ import Testing
         #expect(try keeper.observe("main").differences.filter { $0.what.contains("is not owned by the server's user") } == [])
     }
 
-    @Test func `while it runs, another inventory does not make it ours`() throws {
+    @Test func `an inventory change cannot take over a running adopted member`() throws {
         let refusal = try #require(throws: GRPCStatus.self) { try render(Self.walked) }
         #expect(
             refusal.message.contains("runs under the unit etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
         #expect(units.name("main") == "etcd.service" && !KeyFile.exists(configuration))
     }
 
-    @Test func `stopped, it becomes ours, and goes back to its unit`() throws {
+    @Test func `a stopped adopted member can move to Covey's unit and back`() throws {
         backend.process = 0
         try render(Self.walked)
         #expect(units.name("main") == nil && KeyFile.exists(configuration))
@@ -85,7 +86,7 @@ import Testing
         #expect(!KeyFile.exists(tmpfiles))
     }
 
-    @Test func `what must not start has a condition that never holds, and loses it again`() throws {
+    @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {
         let dropIn = folder + "/etc/systemd/system/etcd.service.d/50-covey.conf"
         try units.setFenced("etcd.service", "main", true)
         #expect(units.isFenced("etcd.service"))
@@ -94,7 +95,7 @@ import Testing
         #expect(!units.isFenced("etcd.service") && !KeyFile.exists(folder + "/etc/systemd/system/etcd.service.d"))
     }
 
-    @Test func `a file of settings is read as etcd reads it`() throws {
+    @Test func `a configuration file is parsed as etcd parses it`() throws {
         let text = "name: kv1\nlisten-client-urls: https://a:1\nclient-transport-security:\n  cert-file: /a\n  client-cert-auth: true\n"
         #expect(
             try AdoptedHost.settings(Array(text.utf8)) == [

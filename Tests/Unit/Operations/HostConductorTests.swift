@@ -11,6 +11,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -79,7 +80,7 @@ import Testing
         return ledger
     }
 
-    @Test func `an agent may claim this host only for the file that is on it`() throws {
+    @Test func `an agent may lock this host only with the inventory that is on it`() throws {
         let text = Self.text(1)
         #expect(refusal { try claim(text) } == .permissionDenied, "there is no file")
         try place(text, mode: 0o666)
@@ -94,7 +95,7 @@ import Testing
         #expect(try claim("# the same\n" + text).isGranted, "texts may differ")
     }
 
-    @Test func `a step is refused as soon as the file here is another one`() throws {
+    @Test func `a step is refused once the local inventory has changed`() throws {
         let text = Self.text(1)
         try place(text)
         #expect(try claim(text).isGranted)
@@ -110,7 +111,7 @@ import Testing
         #expect(refusal { try render(text, by: "agent:kv3") } == .permissionDenied, "it is kv2's operation")
     }
 
-    @Test func `an agent takes nobody out, sets nothing aside, and stops nothing`() throws {
+    @Test func `an agent cannot remove members, quarantine data or stop servers`() throws {
         let text = Self.text(1)
         try place(text)
         #expect(try claim(text).isGranted)
@@ -133,7 +134,7 @@ import Testing
         #expect(refusal { try control([.unmask]) } == .permissionDenied, "this host is no member any more")
     }
 
-    @Test func `no ledger is begun by agents where one was set aside`() throws {
+    @Test func `agents cannot create a ledger where one was discarded`() throws {
         let text = Self.text(1)
         try place(text)
         let operation = AgentPB.Operation(id: "a", kind: "apply", owner: "root@x", epoch: 1, inventory: text)
@@ -150,7 +151,7 @@ import Testing
         #expect(refusal { try keeper.writeLedger(request, by: "agent:kv2") } == .permissionDenied)
     }
 
-    @Test func `agents take over from agents, and the earlier one can do nothing any more`() throws {
+    @Test func `an agent that takes over an operation fences the previous one`() throws {
         let text = Self.text(1)
         try place(text)
         #expect(try claim(text).isGranted)
@@ -164,7 +165,7 @@ import Testing
         #expect(try keeper.release(end, by: "agent:kv3").isChanged)
     }
 
-    @Test func `a running server is to be restarted when its settings have changed, and only then`() throws {
+    @Test func `a running server needs a restart only when its settings have changed`() throws {
         let (text, more, larger) = (Self.text(1), Self.text(1, hosts: 5), Self.text(2, "2GiB", hosts: 5))
         try place(text)
         #expect(try claim(text).isGranted)
@@ -199,7 +200,7 @@ import Testing
         #expect(try !needs())
     }
 
-    @Test func `a step is an operator's in any operation, and an agent's in its own, while the file is what it was begun with`() throws {
+    @Test func `operators may run any step, agents only steps of their own operation with an unchanged inventory`() throws {
         let text = Self.text(1)
         try place(text)
         #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .failedPrecondition, "nothing was claimed")
@@ -218,7 +219,7 @@ import Testing
         #expect(KeyFile.exists(keeper.folders.audit("main")), "refusals are in the audit log")
     }
 
-    @Test func `no agent has a program of its own installed`() throws {
+    @Test func `an agent cannot install an uploaded binary`() throws {
         try place(Self.text(1))
         #expect(try claim(Self.text(1)).isGranted)
         let request = AgentPB.InstallSlotRequest(header: header(), sha256: String(repeating: "a", count: 64))
@@ -233,7 +234,7 @@ import Testing
         return try keeper.slots.install(package: path, now: 1) { _ in }
     }
 
-    @Test func `an agent switches to the package's program alone, an operator to what is installed, and the member is to follow`() throws {
+    @Test func `agents may activate only the packaged binary, operators any installed release, and a restart is then needed`() throws {
         let text = Self.text(1)
         try place(text)
         #expect(try claim(text).isGranted)
@@ -258,8 +259,7 @@ import Testing
         #expect(keeper.linkTarget(keeper.folders.previousProgram("main")) == keeper.slots.path(new))
     }
 
-    @Test func `an agent switches to upstream as installed where the file says so, and to a named program only when it is that one`() throws
-    {
+    @Test func `an agent activates system etcd or an uploaded binary only if the inventory specifies it`() throws {
         let installed = Self.text(1) + "  server: {engine: etcd}\n"
         try place(installed)
         #expect(try claim(installed).isGranted)
@@ -277,7 +277,7 @@ import Testing
         #expect(refusal { try activate("", 2) } == .permissionDenied)
     }
 
-    @Test func `a file is read again when it changes, and what is wrong with it names the place`() throws {
+    @Test func `the inventory is reloaded when it changes, and errors include their location`() throws {
         var file = HostInventory(path: folder + "/inventory.yaml")
         var isAnother = file.look()
         #expect(!isAnother && file.content == nil)

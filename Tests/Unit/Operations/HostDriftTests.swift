@@ -3,12 +3,14 @@ import GRPC
 import Glibc
 import Inventory
 import InventorySupport
+import Linux
 import Protobuf
 import TestSupport
 import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -55,7 +57,7 @@ import Testing
         try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
     }
 
-    @Test func `an edited file is shown setting by setting and written anew, and a server that never read it goes on`() throws {
+    @Test func `an edited file is diffed by setting and rewritten, without restarting a server that never read it`() throws {
         let good = try read(configuration)
         try write(
             good.split(separator: "\n").map { $0.hasPrefix("quota-") ? "quota-backend-bytes: 7" : $0 }.joined(separator: "\n"),
@@ -71,7 +73,7 @@ import Testing
         #expect(try !keeper.observe("main").needsRestart)
     }
 
-    @Test func `a server that was started with an edited file is to be restarted when the file is right again`() throws {
+    @Test func `a server started with an edited file needs a restart after the file is repaired`() throws {
         try write(try read(dropIn) + "LimitCORE=infinity\n", to: dropIn)
         backend.process = 4712
         #expect(try files().first?.lines == ["- [Service] LimitCORE=infinity"])
@@ -83,7 +85,7 @@ import Testing
         #expect(try !keeper.observe("main").needsRestart)
     }
 
-    @Test func `a missing file and a unit that takes the place of the package's are put right, and nothing is deleted`() throws {
+    @Test func `a missing file and an overriding unit are repaired without deleting anything`() throws {
         unlink(configuration)
         let units = folder + "/etc/systemd/system"
         try write("[Service]\nExecStart=/bin/true\n", to: units + "/covey-server@main.service")
@@ -99,7 +101,7 @@ import Testing
         #expect(Folder.names(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
     }
 
-    @Test func `settings of a host's own stay, are shown as such, and take effect by apply`() throws {
+    @Test func `host-specific settings are kept, reported, and activated by apply`() throws {
         let place = folder + "/etc/covey/main/server.d/10-site.yaml"
         try write("log-level: debug\npeer-transport-security:\n  allowed-cn: \"a b\"\n", to: place)
         #expect(try files().first?.lines.prefix(2) == ["- log-level: \"info\"", "+ log-level: debug"])
@@ -131,7 +133,7 @@ import Testing
         #expect(try read(configuration) == written)
     }
 
-    @Test(.enabled(if: geteuid() == 0)) func `what the server cannot read or write any more is found and given back`() throws {
+    @Test(.enabled(if: geteuid() == 0)) func `wrong file permissions and ownership are detected and repaired`() throws {
         let data = folder + "/var/lib/covey/main/member"
         keeper.serverOwner = (4711, 4711)
         try render()
@@ -151,7 +153,7 @@ import Testing
         #expect(stat(data + "/wal/0.wal", &status) == 0 && status.st_uid == 4711)
     }
 
-    @Test func `data that is older than what was acknowledged is told`() throws {
+    @Test func `data that is older than the acknowledged writes is reported`() throws {
         let hosted = keeper.cluster("main")
         #expect(try keeper.observe("main").troubles == [])
         try write("7\n", to: folder + "/var/lib/covey/main/member/silent")
@@ -161,14 +163,14 @@ import Testing
         #expect(hosted.told.contains("data.old"))
     }
 
-    @Test func `a plan shows what it will change, before it does`() throws {
+    @Test func `a plan shows its changes in advance`() throws {
         let changed = Self.text + "  storage: {quota: 1GiB}\n"
         #expect(try files(against: changed).first?.lines == ["- quota-backend-bytes: 8589934592", "+ quota-backend-bytes: 1073741824"])
         #expect(try keeper.observe("main", against: changed).needsRestart)
         #expect(try files() == [])
     }
 
-    @Test func `what happens to a unit and to its certificates is found as well`() throws {
+    @Test func `drift of the unit and the certificates is detected`() throws {
         let seen = try keeper.observe("main")
         let what = Set(seen.differences.map(\.what))
         #expect(what.contains("the server unit is not enabled, so it will not start at boot"))
@@ -177,7 +179,7 @@ import Testing
         #expect(try keeper.observe("main").differences.map(\.what).contains("the server is stopped"))
     }
 
-    @Test func `data that is gone below a server that runs is a trouble, told once and when it is over`() throws {
+    @Test func `missing data under a running server is logged once, and again when resolved`() throws {
         let data = folder + "/var/lib/covey/main/member"
         #expect(try keeper.observe("main").troubles == [])
         rename(data, data + ".away")
@@ -190,7 +192,7 @@ import Testing
         #expect(keeper.cluster("main").told.contains("data.gone") == false)
     }
 
-    @Test func `data that an operation has set aside is not called gone, and is missed once the operation is over`() throws {
+    @Test func `quarantined data is reported as missing only after the operation has ended`() throws {
         let data = folder + "/var/lib/covey/main/member"
         backend.process = 0
         rename(data, data + ".removed")
@@ -214,7 +216,7 @@ import Testing
         return try ChangePlan.decide(.init(inventory: inventory), seen)
     }
 
-    @Test func `a plan has a step for what files do not mend, and no restart nobody needs`() throws {
+    @Test func `a plan has repair steps for drift beyond files, and no unnecessary restart`() throws {
         let edited = AgentPB.HostDifference(kind: .file, what: "/etc/x", lines: ["- a: 1", "+ a: 2"])
         let files = try plan { seen in for name in ["kv1", "kv3"] { seen[name]?.differences = [edited] } }
         #expect(files.kind == .refresh && files.steps.map(\.action) == [.render])
@@ -229,7 +231,7 @@ import Testing
         #expect(masked.steps.map(\.action) == [.render, .mend("kv2", Mending(certificates: true, unit: true)), .restart])
     }
 
-    @Test func `what apply cannot mend is neither mended nor called well`() throws {
+    @Test func `drift that apply cannot repair is not reported as healthy`() throws {
         let foreign = AgentPB.HostDifference(kind: .certificate, what: "certificate server: has expired", remedy: "replace it in /etc/pki")
         let plan = try plan { $0["kv1"]?.differences = [foreign] }
         #expect(plan.kind == .nothing)

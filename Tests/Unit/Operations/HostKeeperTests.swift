@@ -10,6 +10,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -85,7 +86,7 @@ final class RememberingBackend: ServiceBackend {
 
     private func putData() throws { try KeyFile.makeFolder(folder + "/var/lib/covey/main/member") }
 
-    @Test func `an operation holds the cluster until it ends, and who takes it over fences the old owner`() throws {
+    @Test func `an operation locks the cluster until it ends, and a takeover fences the old owner`() throws {
         #expect(try claim("a", 1).isGranted)
         #expect(try claim("b", 2).heldBy?.id == "a")
         #expect(try !claim("a", 2).isGranted, "not without saying so")
@@ -108,7 +109,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(!answer.isGranted && answer.epoch == 7)
     }
 
-    @Test func `a ledger is written once, never goes back, and never becomes another cluster's`() throws {
+    @Test func `ledger writes are idempotent, never go backwards, and never switch clusters`() throws {
         _ = try claim("a", 1)
         var ledger = Ledger.pending(inventory, token: "main-1")
         #expect(try write(ledger).isChanged)
@@ -124,7 +125,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(code { try write(ledger) } == .failedPrecondition, "what was made is not made again")
     }
 
-    @Test func `a server is started on its own data, and never as an old member on an empty disk`() throws {
+    @Test func `a server starts only on its own data, and an existing member never on an empty disk`() throws {
         _ = try claim("a", 1)
         #expect(code { try control([.start]) } == .failedPrecondition, "without a ledger")
         var ledger = Ledger.pending(inventory, token: "main-1")
@@ -188,7 +189,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try keeper.observe("main", against: wanted).hasData)
     }
 
-    @Test func `records that were deleted are made again, and those that were given up are not`() throws {
+    @Test func `deleted records are restored, discarded ones are not`() throws {
         _ = try claim("a", 1)
         let ledger = activeLedger()
         _ = try write(ledger)
@@ -209,7 +210,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try again.ledger("main") == nil, "it was given up")
     }
 
-    @Test func `nobody is told to touch data that a server works on`() throws {
+    @Test func `remedies never advise moving data that a server is using`() throws {
         try putLog(0xa1, 0xc1)
         func advice() throws -> String {
             let checks = try keeper.checks.describe(AgentPB.DescribeRequest(cluster: "main")).checks
@@ -220,7 +221,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try advice().contains("do not touch the data"))
     }
 
-    @Test func `data is set aside when the server is down, and not deleted`() throws {
+    @Test func `data is quarantined only while the server is stopped, and never deleted`() throws {
         _ = try claim("a", 1)
         try putData()
         backend.active = "active"
@@ -234,7 +235,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try !setAside().isChanged)
     }
 
-    @Test func `systemd reads its units again when one of them has changed, not for a list of members`() throws {
+    @Test func `systemd is reloaded when a unit changes, but not for a membership change`() throws {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render() throws {
@@ -250,7 +251,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(backend.reloads == 1, "only the server's own file says that the cluster is there")
     }
 
-    @Test func `an agent that was killed before systemd read a unit has it read before anything is started`() throws {
+    @Test func `a reload missed because of an agent crash happens before the next start`() throws {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render() throws {
@@ -271,7 +272,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(backend.told == ["reload", "reload", "start", "reload", "restart", "restart"])
     }
 
-    @Test func `units are read again at a look around, and not again and again when that does not help`() throws {
+    @Test func `polling reloads stale units, but does not repeat a reload that had no effect`() throws {
         keeper.cluster("main").server.haveUnitsRead()
         #expect(backend.reloads == 0)
         backend.isStale = true
@@ -288,7 +289,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(backend.reloads == 3, "once each time it was in order before")
     }
 
-    @Test func `what runs with other settings is known also when the agent dies before it says so`() throws {
+    @Test func `a pending restart is remembered across an agent crash`() throws {
         backend.name = "systemd"
         _ = try claim("a", 1)
         func render(_ text: String) throws {
@@ -308,7 +309,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try !again.observe("main").needsRestart, "another process has read them")
     }
 
-    @Test func `the ledger alone says that a member makes a cluster`() throws {
+    @Test func `only the ledger decides whether a member bootstraps a new cluster`() throws {
         _ = try claim("a", 1)
         func render() throws -> String {
             _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
@@ -323,7 +324,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try render().contains("initial-cluster-state: \"existing\""))
     }
 
-    @Test func `only who makes a cluster gets in until it is there`() throws {
+    @Test func `only bootstrap clients are admitted until the cluster is active`() throws {
         _ = try claim("a", 1)
         let file = folder + "/etc/covey/main/admitted-clients"
         func render() throws -> String {
@@ -346,7 +347,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try !keeper.observe("main").needsRestart, "a running server sees for itself that it may open")
     }
 
-    @Test func `no configuration is rendered for data another engine made`() throws {
+    @Test func `no configuration is rendered for data of another engine`() throws {
         _ = try claim("a", 1)
         _ = try write(Ledger.pending(inventory, token: "main-1"))
         func render() throws -> AgentPB.StepResponse {
@@ -360,7 +361,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(try render().isChanged)
     }
 
-    @Test func `names of clusters that would leave their folder are refused`() {
+    @Test func `cluster names that would escape their directory are rejected`() {
         for name in ["", "..", "../etc", "a/b", "agent", "-x"] {
             #expect(code { try keeper.observe(name) } == .invalidArgument, "\(name)")
         }

@@ -12,6 +12,7 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Host
 
 /// Writes a word into a file of the cluster's records.
 private struct Remember: HostOrder {
@@ -108,7 +109,7 @@ private enum RememberQuestion: OrderedQuestion {
         }
     }
 
-    @Test func `a step is written down, looked at, done once and seen`() throws {
+    @Test func `a step is journaled, checked, executed once and verified`() throws {
         try claim()
         let first = try remember("salt")
         #expect(first.isChanged && first.evidence == "learnt salt" && first.facts["length"]?.int64 == 4)
@@ -119,7 +120,7 @@ private enum RememberQuestion: OrderedQuestion {
         #expect(phases.last == "failed")
     }
 
-    @Test func `who may not, and who does not hold the cluster, gets nothing done`() throws {
+    @Test func `unauthorized callers and callers without the lock cannot run steps`() throws {
         #expect(throws: GRPCStatus.self, "nobody has claimed it") { try remember("salt") }
         try claim()
         do throws(GRPCStatus) {
@@ -131,7 +132,7 @@ private enum RememberQuestion: OrderedQuestion {
         #expect(read(keeper, "main").isEmpty)
     }
 
-    @Test func `an order travels as it is, and what is none is refused`() throws {
+    @Test func `a JSON command round-trips, and an invalid one is rejected`() throws {
         let sent = Ordered(Remember("salt"), header: header)
         #expect(try Ordered<Remember>(decoding: sent.encoded()) == sent)
         #expect(Ordered<Remember>.method.path == "/coveyagentpb.Orders/remember")
@@ -144,7 +145,7 @@ private enum RememberQuestion: OrderedQuestion {
         #expect(phases == [], "nothing was begun")
     }
 
-    @Test func `a long step leaves the host's thread free, and its result counts only while the claim holds`() async throws {
+    @Test func `a long step does not block the host thread, and its result counts only while the lock is held`() async throws {
         try claim()
         let service = AgentService(try EventLoop(), keeper)
         service.begin()
@@ -164,7 +165,7 @@ private enum RememberQuestion: OrderedQuestion {
         #expect(seen.phases.first?.contains("\"phase\":\"done\"") == true && seen.open.isEmpty)
     }
 
-    @Test func `what an operation tells of itself is known while it is under way`() throws {
+    @Test func `an operation's progress is available while it is open`() throws {
         func news(_ number: Int64, _ waiting: String, of operation: String = "a") throws -> OperationNews {
             var news = OperationNews()
             (news.operation, news.number, news.waiting) = (operation, number, waiting)

@@ -11,7 +11,10 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import AgentAPI
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -130,7 +133,7 @@ import Testing
 
     private func server() throws -> Certificate { try Certificate.load(kv2.folders.tls("main") + "/server.crt")[0] }
 
-    @Test func `who has the keys of a holder makes no user of the store and no operator`() throws {
+    @Test func `an intermediate CA key cannot create store users or operators`() throws {
         for role in HeldAuthority.allCases {
             let path = "\(kv1.folders.authorities("main"))/\(role.rawValue)"
             let held = try CertificateAuthority(
@@ -153,7 +156,7 @@ import Testing
         #expect(held.count == 3 && held.filter { !$0.problem.isEmpty }.isEmpty)
     }
 
-    @Test func `two thirds through their life certificates get new keys and a new life, and the old ones stay a day`() throws {
+    @Test func `certificates are renewed with new keys at two thirds of their lifetime, and the old ones are kept for a day`() throws {
         #expect(kv2.cluster("main").certificates.renewalOrder() == nil)
         let before = try server()
         let oldKey = try PrivateKey.load(kv2.folders.tls("main") + "/server.key")
@@ -178,7 +181,7 @@ import Testing
         #expect(!KeyFile.exists("\(folder)/\(old)") && KeyFile.exists("\(folder)/\(proof.new)"))
     }
 
-    @Test func `what the ports do not show is taken back, also when the agent ended in between`() throws {
+    @Test func `certificates that the ports do not serve are rolled back, also after an agent crash`() throws {
         time.now = start + 22 * Self.day
         let before = try server().serial
         let order = try #require(kv2.cluster("main").certificates.renewalOrder())
@@ -195,7 +198,7 @@ import Testing
         #expect(again.cluster("main").certificates.renewalOrder() != nil)
     }
 
-    @Test func `an operation under way or a pause puts it off until the last tenth`() throws {
+    @Test func `an open operation or a pause postpones renewal until the last tenth of the lifetime`() throws {
         time.now = start + 22 * Self.day
         _ = try kv2.claim(
             AgentPB.ClaimRequest(cluster: "main", operation: AgentPB.Operation(id: "b", kind: "apply", epoch: 9)))
@@ -204,7 +207,7 @@ import Testing
         #expect(kv2.cluster("main").certificates.renewalOrder() != nil)
     }
 
-    @Test func `an agent gets what the inventory says for its own host, and nothing else`() throws {
+    @Test func `an agent gets certificates only for its own host, as the inventory specifies`() throws {
         let good = try request("server", commonName: "kv2")
         #expect(refusal { try issue([good], by: "agent:kv3") }?.code == .permissionDenied)
         #expect(refusal { try issue([good], by: "operator") }?.code == .permissionDenied)
@@ -228,7 +231,7 @@ import Testing
             .code == .failedPrecondition, "kv2 is no holder")
     }
 
-    @Test func `the key of an issuing authority is its holder's alone, and goes when the operator takes it back`() throws {
+    @Test func `an intermediate CA key stays on its host, and is deleted when the operator removes the CA`() throws {
         let key = kv1.folders.authorities("main") + "/client.key"
         #expect(try KeyFile.read(key).mode & 0o777 == 0o600)
         #expect(try !PrivateKey.load(key).matches(authorities.clients.key), "the operator's key stays with the operator")
@@ -241,7 +244,7 @@ import Testing
         #expect(refusal { try issue([good]) }?.message.contains("covey ca distribute") == true)
     }
 
-    @Test func `what does not hold under the trusted bundle is not taken, and nothing is changed`() throws {
+    @Test func `certificates that do not verify against the trusted bundle are rejected without changes`() throws {
         time.now = start + 22 * Self.day
         let before = kv2.linkTarget(kv2.folders.tls("main"))
         let order = try #require(kv2.cluster("main").certificates.renewalOrder())
@@ -294,7 +297,7 @@ import Testing
         }
     }
 
-    @Test func `a name the inventory gained is a reason to renew`() throws {
+    @Test func `a new name in the inventory triggers a renewal`() throws {
         #expect(kv2.cluster("main").certificates.renewalOrder() == nil)
         try operation(kv2, 5) { header in
             let more = Self.text + "    leaf: {extraSANs: {kv2: [kv.test]}}\n"
@@ -329,7 +332,7 @@ import Testing
         return try kv2.identity.take(try issue([asked])[0].pem)
     }
 
-    @Test func `two thirds through its year an agent gets a new identity from a holder`() throws {
+    @Test func `an agent certificate is renewed by an intermediate CA at two thirds of its lifetime`() throws {
         try enroll(kv2)
         #expect(kv2.identity.state().problem == nil && kv2.identity.order() == nil && kv2.identity.news().level == .good)
         let before = try PrivateKey.load(kv2.folders.key)
@@ -351,7 +354,7 @@ import Testing
         #expect(try kv2.observe("main").agentCertificate?.serial == serial)
     }
 
-    @Test func `an identity that is not seen on the agent's port is taken back, and tried again later`() throws {
+    @Test func `an agent certificate that the port does not serve is rolled back and retried later`() throws {
         try enroll(kv2)
         let before = try Certificate.load(kv2.folders.certificate)[0].serial
         time.now = start + Self.year * 7 / 10
@@ -372,7 +375,7 @@ import Testing
         #expect(try Certificate.load(kv2.folders.certificate)[0].serial == before)
     }
 
-    @Test func `a holder certifies agents of hosts that ask for themselves, and nobody else`() throws {
+    @Test func `an intermediate CA issues an agent certificate only to that agent itself`() throws {
         #expect(try Certificate.chain(pem: issueIdentity())[0].issuer.contains("CN=main agent CA of kv1"))
         time.now += RenewalTurns.turnSeconds
         #expect(try Certificate.chain(pem: issueIdentity("agent:kv4", for: "kv4", by: "agent:kv4"))[0].commonName == "agent:kv4", "a spare")
@@ -382,7 +385,7 @@ import Testing
         #expect(refusal { try issueIdentity(by: "agent:kv3") }?.code == .permissionDenied)
     }
 
-    @Test func `what a crash left between key and certificate is made whole before the agent serves`() throws {
+    @Test func `a crash between replacing key and certificate is repaired before the agent serves`() throws {
         try enroll(kv2)
         kv2.identityProof = { _, _, _ in nil }
         let old = try KeyFile.read(kv2.folders.certificate).bytes
@@ -402,7 +405,7 @@ import Testing
         #expect(kv2.identity.state().problem == nil && !KeyFile.exists(folders.pendingKey))
     }
 
-    @Test func `an identity that has ended asks nobody, and says the way back`() throws {
+    @Test func `an expired agent certificate is not renewed, and the remedy is reported`() throws {
         try enroll(kv2)
         time.now = start + Self.year + 1
         #expect(kv2.identity.order() == nil)

@@ -8,7 +8,9 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Certificates
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -28,7 +30,7 @@ import Testing
         try body(StateFolder(base, cluster: "t"))
     }
 
-    @Test func `two authorities, two pairs a member, one of the operator; keys are for their owner alone`() throws {
+    @Test func `a local cluster has two CAs, two key pairs per member and one for the operator, with private keys`() throws {
         try withFolder { folder in
             #expect(try made(folder).count == 2 + 6 + 1)
             let client = try #require(try Certificate.load(folder.pki + "/client-ca.crt").first)
@@ -48,7 +50,7 @@ import Testing
         }
     }
 
-    @Test func `good ones are kept, due ones are not`() throws {
+    @Test func `only certificates that are due are renewed`() throws {
         try withFolder { folder in
             _ = try made(folder)
             #expect(try made(folder, after: 19) == [])
@@ -59,7 +61,7 @@ import Testing
         }
     }
 
-    @Test func `a new name makes a new certificate of that member only`() throws {
+    @Test func `a new name reissues only that member's certificate`() throws {
         try withFolder { folder in
             _ = try made(folder)
             let more = threeMembers + "  tls: {leaf: {extraSANs: {m2: [kv.test]}}}\n"
@@ -67,7 +69,7 @@ import Testing
         }
     }
 
-    @Test func `a key that does not fit is replaced with its certificate`() throws {
+    @Test func `a mismatched key is replaced together with its certificate`() throws {
         try withFolder { folder in
             _ = try made(folder)
             try KeyFile.write(try PrivateKey.generate().pem, to: folder.tls("m3") + "/peer.key", mode: 0o600)
@@ -75,7 +77,7 @@ import Testing
         }
     }
 
-    @Test func `what another authority issued is made anew`() throws {
+    @Test func `certificates from another CA are reissued`() throws {
         try withFolder { folder in
             _ = try made(folder)
             _ = Subprocess.run("/bin/rm", [folder.pki + "/peer-ca.crt", folder.pki + "/peer-ca.key"])
@@ -85,7 +87,7 @@ import Testing
         }
     }
 
-    @Test func `half an authority is not replaced`() throws {
+    @Test func `a CA with a missing file is not replaced`() throws {
         try withFolder { folder in
             _ = try made(folder)
             _ = Subprocess.run("/bin/rm", [folder.pki + "/client-ca.key"])

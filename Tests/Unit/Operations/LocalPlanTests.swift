@@ -8,6 +8,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -36,12 +37,12 @@ import Testing
         } catch { return error.what }
     }
 
-    @Test func `nothing there: the cluster is made`() throws {
+    @Test func `an empty directory leads to a bootstrap`() throws {
         let plan = try LocalPlan.decide(inventory(threeMembers), nil, found())
         #expect(plan == LocalPlan(kind: .bootstrap, members: ["m1", "m2", "m3"]))
     }
 
-    @Test func `data without a ledger is nobody's`() throws {
+    @Test func `data without a ledger is refused`() throws {
         #expect(try refusal(nil, found("m2"))?.contains("data of m2 but no ledger") == true)
     }
 
@@ -55,7 +56,7 @@ import Testing
         #expect(plan.members == ["m1", "m3"] && plan.leftOut.map(\.name) == ["m2"])
     }
 
-    @Test func `data of another life is not started`() throws {
+    @Test func `data of another incarnation is not started`() throws {
         var state = found("m1", "m2")
         state["m3"] = LocalPlan.Found(hasData: true, token: "t-0")
         let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.active), state)
@@ -66,12 +67,12 @@ import Testing
         #expect(try refusal(ledger(.active), found("m1"))?.hasPrefix("only 1 of 3 members can start") == true)
     }
 
-    @Test func `an interrupted bootstrap goes on when all that was begun is there`() throws {
+    @Test func `an interrupted bootstrap resumes if no data was lost`() throws {
         #expect(try LocalPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m2", "m3")).kind == .resume)
         #expect(try LocalPlan.decide(inventory(threeMembers), ledger(.pending, started: []), found()).kind == .resume)
     }
 
-    @Test func `an interrupted bootstrap that lost something begins again`() throws {
+    @Test func `an interrupted bootstrap that lost data starts over`() throws {
         let plan = try LocalPlan.decide(inventory(threeMembers), ledger(.pending), found("m1", "m3"))
         #expect(plan == LocalPlan(kind: .restart(quarantine: ["m1", "m3"]), members: ["m1", "m2", "m3"]))
     }
@@ -90,7 +91,7 @@ import Testing
         #expect(what?.contains(reason) == true, "\(what ?? "nothing")")
     }
 
-    @Test func `a change of a client port is none of the membership`() throws {
+    @Test func `changing a client port is not a membership change`() throws {
         let plan = try LocalPlan.decide(
             inventory(threeMembers.replacing("client: 3001", with: "client: 3009")), ledger(.active), found("m1", "m2", "m3"))
         #expect(plan.members.count == 3)
@@ -106,7 +107,7 @@ import Testing
 }
 
 @Suite struct LedgerTests {
-    @Test func `what is written is read`() throws {
+    @Test func `a ledger round-trips through JSON`() throws {
         var ledger = Ledger.pending(try inventory(threeMembers), token: "t-1")
         ledger.clusterID = "0a"
         ledger.members[1].wasStarted = true
@@ -115,7 +116,7 @@ import Testing
         #expect(Ledger(ledger.json) == ledger)
     }
 
-    @Test(arguments: ["{}", "[]", "{\"format\":2}", "{\"format\":1,\"cluster\":\"t\"}"]) func `what is no ledger is not taken for one`(
+    @Test(arguments: ["{}", "[]", "{\"format\":2}", "{\"format\":1,\"cluster\":\"t\"}"]) func `an invalid ledger is rejected`(
         _ text: String
     ) throws {
         #expect(Ledger(try JSONValue(parsing: text)) == nil)
@@ -134,7 +135,7 @@ import Testing
 }
 
 @Suite struct RestartPolicyTests {
-    @Test func `pauses grow to a bound and a good run forgives`() {
+    @Test func `restart delays grow to a limit and reset after a long run`() {
         var policy = RestartPolicy()
         let delays = (0..<9).map { _ in policy.delay(afterRun: 0) / 500_000_000 }
         #expect(delays == [1, 2, 4, 8, 16, 32, 60, 60, 60])

@@ -9,6 +9,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Inventory
 @testable import Operations
 @testable import Planner
@@ -27,7 +28,7 @@ import Testing
         return identity
     }
 
-    @Test(arguments: ["three-node", "five-node-zones"]) func `the files of a host are as recorded`(_ name: String) throws {
+    @Test(arguments: ["three-node", "five-node-zones"]) func `a host's files match the golden files`(_ name: String) throws {
         let inventory = try example(name)
         for file in HostFiles.all(inventory, inventory.hosts[0], identity(inventory)) {
             let last = file.path.split(separator: "/").last!
@@ -35,7 +36,7 @@ import Testing
         }
     }
 
-    @Test(arguments: ["covey", "etcd"]) func `a unit starts what the link of the version slot says`(_ engine: String) throws {
+    @Test(arguments: ["covey", "etcd"]) func `the unit starts the binary that the release link points to`(_ engine: String) throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: \(engine)}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
         let lines = HostFiles.dropIn(inventory, program: "/etc/covey/main/program").text.split(separator: "\n")
@@ -46,7 +47,7 @@ import Testing
         #expect(without.contains("ExecStart") == (engine == "etcd"))
     }
 
-    @Test func `the words of a local member are as recorded`() throws {
+    @Test func `a local member's command line matches the golden file`() throws {
         let inventory = try example("local")
         let folders = MemberFolders(data: "/s/local/members/m1/data", tls: "/s/local/members/m1/tls")
         let words = ServerSettings(inventory, inventory.hosts[0], identity(inventory), folders).commandLine
@@ -67,7 +68,9 @@ import Testing
         return configuration
     }
 
-    @Test(arguments: ["three-node", "five-node-zones"]) func `the server reads the file as it reads the words`(_ name: String) throws {
+    @Test(arguments: ["three-node", "five-node-zones"]) func `the configuration file and the command line give the same settings`(
+        _ name: String
+    ) throws {
         let inventory = try example(name)
         for host in inventory.voters {
             let settings = ServerSettings(inventory, host, identity(inventory), HostFiles.folders(inventory))
@@ -101,7 +104,7 @@ import Testing
         #expect(settings.entries.count > 25)
     }
 
-    @Test func `how often watches hear of progress, and the number of loops, are left to the server unless they are said`() throws {
+    @Test func `the progress interval and the number of IO threads are rendered only when set`() throws {
         func file(_ more: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n" + more
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
@@ -113,7 +116,7 @@ import Testing
         #expect(try !file("").contains("io-threads"))
     }
 
-    @Test func `an access log is kept where the inventory wants one`() throws {
+    @Test func `the access log goes where the inventory specifies`() throws {
         func file(_ server: String) throws -> String {
             let text = "metadata: {name: main}\nspec:\n  server: {\(server)}\n  hosts: {kv1: 10.0.0.1}\n"
             let inventory = try InventoryFile.parse(Array(text.utf8), "c.yaml").inventory
@@ -129,7 +132,7 @@ import Testing
         #expect(throws: InventoryFile.Failure.self) { try file("accessLogTo: file") }
     }
 
-    @Test func `the unit runs upstream's program, and nothing waits for its watchdog`() throws {
+    @Test func `the unit runs upstream etcd without a watchdog`() throws {
         let inventory = try upstream().inventory
         let files = HostFiles.all(inventory, inventory.hosts[0], identity(inventory))
         let dropIn = try #require(files.first { $0.path.hasSuffix(".conf") }?.text)
@@ -141,7 +144,7 @@ import Testing
     }
 
     /// Names of 3.7's own, which no longer reads the earlier ones.
-    @Test func `upstream's later releases are given their own names`() throws {
+    @Test func `later etcd releases get their own setting names`() throws {
         let text = "metadata: {name: main}\nspec: {server: {engine: etcd}, tuning: {watchProgress: 5s}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
         let folders = HostFiles.folders(inventory)
@@ -154,7 +157,7 @@ import Testing
     }
 
     @Test(arguments: [("none", "managed"), ("managed", "none"), ("none", "none")])
-    func `a side without TLS has no certificates, and the server takes it so`(_ clients: String, _ peers: String) throws {
+    func `a listener without TLS gets no certificates, and the server accepts that`(_ clients: String, _ peers: String) throws {
         let text =
             "metadata: {name: main}\nspec: {tls: {clientCA: {mode: \(clients)}, peerCA: {mode: \(peers)}}, hosts: {kv1: 10.0.0.1}}\n"
         let inventory = try InventoryFile.parse(Array(text.utf8), "test").inventory
@@ -171,13 +174,13 @@ import Testing
         #expect(file.contains("peer-transport-security:") == (peers != "none"))
     }
 
-    @Test func `what upstream lacks is said`() throws {
+    @Test func `settings that upstream etcd lacks are reported`() throws {
         let warnings = try upstream("  tls: {minVersion: TLS1.3}\n  log: {format: console}\n").warnings.map { $0.line(file: "c.yaml") }
         #expect(warnings.count == 2 && warnings.allSatisfy { $0.contains("has no effect before etcd 3.6") }, "\(warnings)")
         #expect(try upstream().warnings.isEmpty)
     }
 
-    @Test func `without a token nothing that is rendered makes a cluster`() throws {
+    @Test func `without a token, rendered files never bootstrap a cluster`() throws {
         let inventory = try example("three-node")
         let settings = ServerSettings(inventory, inventory.hosts[0], .existing(inventory), HostFiles.folders(inventory))
         #expect(settings.configurationFile.contains("initial-cluster-state: \"existing\"\n"))
@@ -199,7 +202,7 @@ import Testing
     @Test(
         .enabled(if: RealTools.required(systemdAnalyze)),
         arguments: ["covey-server@.service", "covey-agent.service", "covey-health@.service", "covey-backup@.service"])
-    func `systemd finds little to complain of in a unit`(_ name: String) throws {
+    func `systemd reports few complaints about the units`(_ name: String) throws {
         // The agent is root with three capabilities: it starts units and gives files away.
         let most = name == "covey-agent.service" ? 25 : 15
         let result = Subprocess.run(

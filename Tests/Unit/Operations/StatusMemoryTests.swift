@@ -16,7 +16,7 @@ import Testing
         return MemberView(health: health, facts: health == .healthy ? MemberView.Facts(try JSONValue(parsing: text)) : nil)
     }
 
-    @Test func `silent members are shown as they last were, with the age of that, and not as healthy`() throws {
+    @Test func `unreachable members show their last known state and its age, and are not healthy`() throws {
         var memory = StatusMemory()
         let leading = try Self.view(.healthy, leads: true)
         var first = ["kv1": leading, "kv2": try Self.view(.healthy), "kv3": try Self.view(.healthy)]

@@ -24,20 +24,20 @@ import Transport
     }
 
     @Test(arguments: ["127.0.0.1:2374", "127.0.0.1", "localhost:2374", "LOCALHOST", "127.3.2.1:1", "[::1]:2374"])
-    func `this machine looks by its own names`(host: String) {
+    func `requests for loopback host names are accepted`(host: String) {
         #expect(PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) == .enter)
     }
 
     /// A web page whose name was made to lead here is not to read it.
     @Test(arguments: ["evil.example", "evil.example:2374", "127.0.0.1.evil.example", "10.0.0.1:2374", "[::2]:1", "[::1", ""])
-    func `nobody gets in by another name`(host: String) {
+    func `requests for other host names are rejected`(host: String) {
         guard case .refused(421, _) = PageGate(.thisMachine, port: 2374, now: 0).judge(request(host: host), PeerIdentity(), now: 0) else {
             Issue.record("\(host) was let in")
             return
         }
     }
 
-    @Test func `a link opens once, for one browser, and not for ever`() throws {
+    @Test func `a link works once, for one browser, and expires`() throws {
         func isRefused(_ verdict: PageGate.Verdict) -> Bool { if case .refused(403, _) = verdict { true } else { false } }
         let gate = PageGate(.link, port: 7, now: 0), peer = PeerIdentity()
         let address = gate.address("127.0.0.1")
@@ -121,7 +121,7 @@ import Transport
         }
     }
 
-    @Test func `the page is whole, and its policy allows its own script and style alone`() throws {
+    @Test func `the page is self-contained, and its security policy allows only its own script and style`() throws {
         let answer = try Place().get("/")
         let policy = try #require(answer.head?.fields["content-security-policy"])
         #expect(answer.head?.status == 200 && policy.hasPrefix("default-src 'none';") && !policy.contains("unsafe"))
@@ -133,14 +133,14 @@ import Transport
         for outside in ["src=\"http", "href=\"http", "@import", "url(http"] { #expect(!answer.text.contains(outside)) }
     }
 
-    @Test func `it only shows`() throws {
+    @Test func `the page is read-only`() throws {
         let place = try Place()
         #expect(place.get("/", method: "POST").head?.status == 405)
         #expect(place.get("/other").head?.status == 404)
         #expect(place.get("/status.json").text == "{\"clusters\":[]}")
     }
 
-    @Test func `who looks is told what is, and then each change`() throws {
+    @Test func `a client receives the current state and then each change`() throws {
         let place = try Place()
         let inventory = try inventory("metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1}\n")
         func document(_ reason: String) -> PageDocument {
@@ -193,7 +193,7 @@ import Transport
             """.utf8)
     }
 
-    @Test func `two looks at a member make its pace`() throws {
+    @Test func `rates are computed from two samples of a member`() throws {
         #expect(Self.pace.writes == 12.5 && Self.pace.reads == 0 && Self.pace.storeBytes == 1_048_576)
         let sync = try #require(Self.pace.syncTime), write = try #require(Self.pace.writeTime)
         #expect(abs(sync - 0.00199) < 1e-9 && abs(write - 0.0099) < 1e-9)
@@ -208,7 +208,7 @@ import Transport
     }
 
     /// As a member writes them: quotes and backslashes have a backslash before them.
-    @Test func `what grows fastest comes first, as the member says that has seen most`() throws {
+    @Test func `prefixes are sorted by growth, using the member that has seen the most`() throws {
         func counts(_ lines: String) throws -> MemberCounts { try #require(MemberCounts(Self.page(puts: 1, syncs: 1) + Array(lines.utf8))) }
         let old = try counts(
             #"""
@@ -241,7 +241,7 @@ import Transport
         }
     }
 
-    @Test func `the last hours are found again, and what is torn is not`() throws {
+    @Test func `the metrics history is reloaded without torn records`() throws {
         let folder = temporaryFolder("pace"), now: Int64 = 1_800_000_000
         defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
         let file = PaceFile(folder + "/pace")

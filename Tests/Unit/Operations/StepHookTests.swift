@@ -1,3 +1,5 @@
+import AgentAPI
+import Certificates
 import Crypto
 import Inventory
 import InventorySupport
@@ -27,7 +29,7 @@ import Testing
         return path
     }
 
-    @Test func `each gets the step as JSON`() async throws {
+    @Test func `each hook receives the step as JSON`() async throws {
         let hook = try script("cat >> \(base)/told")
         let progress = try progress("beforeStep: [\(hook)], afterStep: [\(hook)], onFailure: [\(hook)]")
         try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in }
@@ -55,7 +57,7 @@ import Testing
             ("sleep 3600 & sleep 3600", "killed after exceeding 1 s (spec.hooks.timeout)"),
             ("trap '' TERM; while :; do sleep 1; done", "killed after exceeding 1 s (spec.hooks.timeout)"),
         ])
-    func `one that fails before a step keeps it from beginning, and one that hangs is ended`(text: String, reason: String) async throws {
+    func `a failing beforeStep hook prevents the step, and a hanging one is killed`(text: String, reason: String) async throws {
         let hook = try script(text)
         let progress = try progress("beforeStep: [\(hook)], timeout: 1s")
         let failure = await #expect(throws: FleetFailure.self) {
@@ -75,7 +77,7 @@ import Testing
         #expect(disguised.contains("10.0.0.1") && disguised.split(separator: "\n").allSatisfy { $0.hasPrefix("#") })
     }
 
-    @Test func `what one leaves running is not waited for`() async throws {
+    @Test func `a hook's background processes are not waited for`() async throws {
         let progress = try progress("beforeStep: ['sleep 10 & echo told'], shell: true, timeout: 2s")
         var isBegun = false
         try await progress.run("restart kv1", "follower") { () async throws(FleetFailure) in isBegun = true }

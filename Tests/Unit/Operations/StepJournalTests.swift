@@ -5,6 +5,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -26,14 +27,14 @@ import Testing
         try journal.append(record("render", .intent), at: 3)
     }
 
-    @Test func `what was begun and not ended is known after a restart`() throws {
+    @Test func `unfinished steps are known after a restart`() throws {
         try write()
         let journal = try StepJournal(path)
         #expect(journal.open == ["render"] && journal.damage == nil)
         #expect(StepJournal.tail(path, 10).count == 3)
     }
 
-    @Test func `a torn last line is cut off and the journal goes on, wherever it was torn`() throws {
+    @Test func `a torn last line is truncated at any offset, and the journal continues`() throws {
         try write()
         let whole = try KeyFile.read(path).bytes
         let lines = whole.split(separator: 0x0a)
@@ -47,7 +48,7 @@ import Testing
         }
     }
 
-    @Test func `a changed byte and a missing line are damage`() throws {
+    @Test func `a changed byte and a missing line are reported as damage`() throws {
         try write()
         let whole = try KeyFile.read(path).bytes
         var changed = whole

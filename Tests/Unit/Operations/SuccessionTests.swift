@@ -1,5 +1,6 @@
 // Who may end the members of a cluster's old incarnation, and how new data replaces the old data.
 
+import AgentAPI
 import Crypto
 import Formats
 import GRPC
@@ -15,6 +16,7 @@ import TestSupport
 import Testing
 
 @testable import Agent
+@testable import Host
 
 @Suite struct SuccessionTests {
     private let folder = temporaryFolder("succession")
@@ -43,7 +45,7 @@ import Testing
         Succession.signer(notice, cluster: cluster, authority: [authority.certificate])
     }
 
-    @Test func `operators may say that an incarnation is over, and agents may not`() throws {
+    @Test func `only operators can sign the replacement of an incarnation`() throws {
         for name in ["operator", "operator:alice"] { #expect(signer(try notice(name)) != nil, "\(name)") }
         #expect(signer(try notice("agent:kv2")) == nil)
         let stranger = try CertificateAuthority.create(
@@ -51,7 +53,7 @@ import Testing
         #expect(signer(try notice("operator", by: stranger)) == nil)
     }
 
-    @Test func `a word about one incarnation says nothing about another`() throws {
+    @Test func `a replacement record applies only to its own incarnation`() throws {
         var notice = try notice("operator")
         #expect(signer(notice, cluster: "other") == nil)
         notice.token = "main-2"
@@ -63,7 +65,7 @@ import Testing
         #expect(signer(notice) == nil)
     }
 
-    @Test func `a ledger keeps what it replaced, and says no more than it must`() throws {
+    @Test func `a ledger keeps its predecessors and omits empty fields`() throws {
         var ledger = Ledger(
             cluster: "main", state: .active, token: "main-2", generation: 3, digest: InventoryDigest(hex: "00"),
             members: [.init(name: "kv1", peerURL: "https://10.0.0.1:2380", wasStarted: true, id: "1")])
@@ -107,7 +109,7 @@ import Testing
     }
 
     @Test(arguments: [false, true])
-    func `new data waits for the old to be set aside, and is moved once`(isLogElsewhere: Bool) throws {
+    func `staged data is activated once, after the old data is quarantined`(isLogElsewhere: Bool) throws {
         let (keeper, places) = try host(isLogElsewhere: isLogElsewhere)
         #expect(throws: GRPCStatus.self) { try put(keeper) }
         try KeyFile.makeFolder(places.foundedMember)
@@ -123,7 +125,7 @@ import Testing
         }
     }
 
-    @Test func `a crash between data and log is gone on with`() throws {
+    @Test func `activation resumes after a crash between moving the data and the WAL`() throws {
         let (keeper, places) = try host(isLogElsewhere: true)
         try KeyFile.makeFolder(places.member)
         try makeLog(try #require(places.foundedLog), 7)
@@ -132,7 +134,7 @@ import Testing
         #expect(places.isInPlace(Self.order))
     }
 
-    @Test func `what is left of another attempt is nobody's`() throws {
+    @Test func `staged data of another attempt is discarded`() throws {
         let (keeper, places) = try host(isLogElsewhere: false)
         try KeyFile.makeFolder(places.foundedMember)
         try makeLog(places.foundedMember + "/wal", 8)

@@ -41,7 +41,7 @@ import Testing
     }
 
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
-    func `a cluster is made, serves with TLS, survives kills, and is found again`() throws {
+    func `a cluster is created, serves TLS, survives kills, and restarts with its data`() throws {
         let place = try Workplace()
         #expect(place.status().status == 3)
         let first = place.up()
@@ -103,7 +103,7 @@ import Testing
         #expect(again.end("TERM") == 0)
     }
 
-    @Test func `members end with their supervisor, and what it made is found`() throws {
+    @Test func `members exit with their supervisor, and the cluster restarts with its data`() throws {
         let place = try Workplace(voters: 1)
         let first = place.up()
         try #require(first.tells("ready after"), "\(first.events)")
@@ -116,7 +116,7 @@ import Testing
         #expect(again.end("INT") == 0)
     }
 
-    @Test func `a bootstrap that is killed anywhere is finished by the next one`() throws {
+    @Test func `a bootstrap killed at any point is completed by the next run`() throws {
         for moment in ["creating it with", "created the peer CA", "m1  started", "m3  started", "m2  healthy"] {
             let place = try Workplace()
             let first = place.up()
@@ -143,7 +143,7 @@ import Testing
         #expect(second.status != 0 && second.output.contains("client-ca.crt"), "\(second.output)")
     }
 
-    @Test func `a member that lost its data is left out, a majority that did is refused`() throws {
+    @Test func `a member that lost its data is skipped, and a majority that did is refused`() throws {
         let place = try Workplace()
         let first = place.up()
         try #require(first.tells("ready after"), "\(first.events)")
@@ -159,7 +159,7 @@ import Testing
         #expect(third.status == 3 && third.output.contains("only 1 of 3 members can start"), "\(third.output)")
     }
 
-    @Test func `a port that is taken is told before anything is made`() throws {
+    @Test func `a port in use is reported before anything is created`() throws {
         let place = try Workplace(voters: 1)
         let listener = socket(AF_INET, Int32(SOCK_STREAM.rawValue), 0)
         defer { close(listener) }
@@ -176,7 +176,7 @@ import Testing
         #expect(!KeyFile.exists(place.state + "/t/ledger.json"))
     }
 
-    @Test func `kubeadm is given no certificates of authorities that no cluster knows`() {
+    @Test func `kubeadm gets no certificates without an existing cluster`() {
         let folder = temporaryFolder("kubeadm")
         defer { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
         let inventory = RealTools.root + "/Inventory/three-node.yaml"
@@ -186,7 +186,7 @@ import Testing
         #expect(!KeyFile.exists(folder + "/state") && !KeyFile.exists(folder + "/out"))
     }
 
-    @Test func `an inventory for systemd is not run here, a wrong one not at all`() throws {
+    @Test func `an inventory for systemd, or an invalid one, is refused`() throws {
         let systemd = Subprocess.run(RealTools.covey, ["up", RealTools.root + "/Inventory/three-node.yaml"])
         #expect(systemd.status == 3 && systemd.output.contains("needs spec.supervisor: processes"), "\(systemd.output)")
         #expect(Subprocess.run(RealTools.covey, ["up", "/nonexistent.yaml"]).status == 2)

@@ -3,6 +3,7 @@ import Testing
 
 @testable import Agent
 @testable import CoveyCLI
+@testable import Host
 @testable import Operations
 @testable import Planner
 
@@ -10,7 +11,7 @@ import Testing
 @Suite struct WaitingTests {
     private func seconds(_ count: UInt64) -> UInt64 { 1_000_000_000 * (100 + count) }
 
-    @Test func `the reason is told after three seconds, when it has changed, and every half minute`() {
+    @Test func `the reason is printed after three seconds, when it changes, and every half minute`() {
         var waiting = Waiting(since: seconds(0))
         #expect(waiting.line("a", at: seconds(2)) == nil)
         #expect(waiting.line("a", at: seconds(3)) == "waits (3 s): a")
@@ -20,7 +21,7 @@ import Testing
         #expect(waiting.line("b", at: seconds(43)) == "waits (43 s): b")
     }
 
-    @Test func `a server that ends again and again is not waited for`() {
+    @Test func `waiting ends when the server is crash-looping`() {
         var starting = Starting()
         func unit(_ restarts: UInt32, _ active: String = "activating") -> AgentPB.UnitState {
             AgentPB.UnitState(active: active, restarts: restarts, lastWords: "no space left")
@@ -34,7 +35,7 @@ import Testing
         #expect(looks.prefix(4).allSatisfy { $0 == nil } && looks[4]?.hasPrefix("its server is failed") == true, "\(looks)")
     }
 
-    @Test func `restarts count while they are new`() {
+    @Test func `only recent restarts are counted`() {
         var watch = RestartWatch()
         watch.saw(40, at: 1000)
         #expect(!watch.isCircle, "nobody knows when those were")
@@ -48,13 +49,13 @@ import Testing
         #expect(watch.count == 0, "started by hand")
     }
 
-    @Test func `who comes second is told to wait, and of giving up only when nobody works on it`() {
+    @Test func `a second operator is advised to wait, and to abort only if the operation is idle`() {
         let operation = AgentPB.Operation(id: "apply-1", changed: 1000)
         #expect(!operation.advice(now: 1060).contains("abort") && operation.advice(now: 1060).contains("Wait until it has ended"))
         #expect(operation.advice(now: 1300).contains("covey op abort apply-1"))
     }
 
-    @Test func `a clock is not blamed for the time the question took`() {
+    @Test func `clock offsets exclude the round-trip time`() {
         let slow = ClockReading(offset: 900_000_000, uncertainty: 600_000_000)
         #expect(slow.difference(from: 0) == 300_000_000 && slow.difference(from: 2_000_000_000) == -500_000_000)
         #expect(slow.difference(from: 500_000_000) == 0)

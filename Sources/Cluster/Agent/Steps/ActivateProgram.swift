@@ -2,7 +2,9 @@
 
 import GRPC
 import Glibc
+import Host
 import Inventory
+import Linux
 import Operations
 import Protobuf
 

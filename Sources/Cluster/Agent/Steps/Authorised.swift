@@ -2,6 +2,7 @@
 // forget the check.
 
 import GRPC
+import Host
 import Protobuf
 
 /// The request of a step.

@@ -3,6 +3,7 @@
 import Backup
 import Crypto
 import GRPC
+import Host
 import JSON
 import Linux
 import Planner

@@ -4,6 +4,7 @@
 
 import Crypto
 import GRPC
+import Host
 import Operations
 import Planner
 

@@ -3,6 +3,7 @@
 import Crypto
 import GRPC
 import Glibc
+import Host
 import Protobuf
 
 extension AgentPB.ControlRequest: StepRequest {}

@@ -10,6 +10,7 @@
 //     done        or failed: written down with the evidence. The audit log gets a copy of each record, with who and from where
 
 import GRPC
+import Host
 import Protobuf
 
 /// The part that short and long steps have in common.

@@ -1,6 +1,7 @@
 // Turns a program that was sent, or the host's own package, into a version slot. No member runs it yet.
 
 import GRPC
+import Host
 import Inventory
 import Operations
 import Protobuf

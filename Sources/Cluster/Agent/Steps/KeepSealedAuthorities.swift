@@ -3,6 +3,7 @@
 
 import Crypto
 import GRPC
+import Host
 import JSON
 import Planner
 

@@ -3,6 +3,8 @@
 
 import GRPC
 import Glibc
+import Host
+import Linux
 import Operations
 import Planner
 

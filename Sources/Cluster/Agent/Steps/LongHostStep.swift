@@ -2,6 +2,7 @@
 // thread, and its main part runs beside it. The caller waits with a deadline of its own; if it gives up, the step continues anyway.
 
 import GRPC
+import Host
 import Protobuf
 
 protocol LongHostStep: AskedStep {

@@ -1,8 +1,10 @@
 // Makes keys on this host, which never leave it, and requests for certificates of the member or the agent. The operator issues the
 // certificates.
 
+import Certificates
 import Crypto
 import GRPC
+import Host
 import Inventory
 import Operations
 import Planner

@@ -2,6 +2,7 @@
 // here, and this host asks the holders' agents itself, under its own name.
 
 import GRPC
+import Host
 import Inventory
 import Protobuf
 

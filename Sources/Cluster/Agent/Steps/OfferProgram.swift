@@ -1,6 +1,7 @@
 // Checks the manifest of a program that the operator wants to send, before any of the program is sent.
 
 import GRPC
+import Host
 import Operations
 import Planner
 import Protobuf

@@ -2,6 +2,7 @@
 
 import Crypto
 import GRPC
+import Host
 import Inventory
 import Operations
 import Planner

@@ -1,7 +1,9 @@
 // Revokes certificates before they expire: those of removed hosts, and of people who are no longer operators.
 
+import Certificates
 import Crypto
 import GRPC
+import Host
 import Operations
 import Protobuf
 

@@ -3,6 +3,7 @@
 import Crypto
 import GRPC
 import Glibc
+import Host
 import Linux
 import Planner
 import Protobuf

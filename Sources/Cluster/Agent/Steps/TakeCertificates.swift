@@ -1,7 +1,9 @@
 // Installs certificates that the operator has issued for keys of this host's member or agent. Renaming one link puts them into use.
 
+import Certificates
 import Crypto
 import GRPC
+import Host
 import Operations
 import Planner
 import Primitives

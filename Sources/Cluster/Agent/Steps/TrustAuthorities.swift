@@ -5,9 +5,12 @@
 // A bundle that would reject the host's own certificates is refused, whoever orders it. Every other host has the same bundle, and
 // would refuse this host.
 
+import Certificates
 import Crypto
 import GRPC
+import Host
 import Inventory
+import Linux
 import Operations
 import Planner
 import Primitives

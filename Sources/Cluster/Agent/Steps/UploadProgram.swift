@@ -2,6 +2,7 @@
 // that gives it one checks the whole file.
 
 import GRPC
+import Host
 import Operations
 import Protobuf
 

@@ -3,7 +3,9 @@
 import Crypto
 import GRPC
 import Glibc
+import Host
 import JSON
+import Linux
 import Operations
 import Planner
 import Protobuf

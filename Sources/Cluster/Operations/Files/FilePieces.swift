@@ -1,5 +1,6 @@
 // Reads a file of any size in pieces, from any position.
 
+import AgentAPI
 import CLinux
 import Glibc
 import Linux

@@ -6,6 +6,7 @@ import Crypto
 import Glibc
 import Inventory
 import JSON
+import Linux
 import Planner
 import Primitives
 

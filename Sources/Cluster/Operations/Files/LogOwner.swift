@@ -3,6 +3,7 @@
 import CLinux
 import Formats
 import Glibc
+import Linux
 
 extension LogIdentity {
     /// Nil when there is no readable log.

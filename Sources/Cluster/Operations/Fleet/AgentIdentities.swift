@@ -1,6 +1,7 @@
 // Renews the agents' own certificates from the operator's side, over the connection that they secure. It also reports certificates
 // that have expired, because nobody can reach those agents any more.
 
+import AgentAPI
 import Crypto
 import Inventory
 import Linux

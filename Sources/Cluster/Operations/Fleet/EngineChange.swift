@@ -8,6 +8,7 @@
 //     start      until it is healthy and level
 //     compare    its data with all the others', before the next one is touched
 
+import AgentAPI
 import Inventory
 import Linux
 import Planner

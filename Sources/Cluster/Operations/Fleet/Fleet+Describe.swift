@@ -1,5 +1,6 @@
 // Asks an agent to describe its host, and compares the host's clock with ours.
 
+import AgentAPI
 import Inventory
 import Linux
 import Planner

@@ -1,5 +1,6 @@
 // Waits for the result of a step, and tells people why it takes long.
 
+import AgentAPI
 import Linux
 import Planner
 import Protobuf

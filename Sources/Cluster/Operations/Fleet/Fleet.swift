@@ -1,6 +1,8 @@
 // A cluster as an operator handles it: looks at all of it, holds it for an operation, and calls its members.
 
+import AgentAPI
 import CLI
+import Certificates
 import CoveyClient
 import Crypto
 import Inventory

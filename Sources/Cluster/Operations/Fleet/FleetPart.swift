@@ -1,6 +1,8 @@
 // The operations on a cluster, grouped by subject. A part uses the fleet and has no state of its own. Looking at the cluster, and
 // single steps on hosts, belong to the fleet itself.
 
+import AgentAPI
+import Certificates
 import Inventory
 
 package protocol FleetPart: Sendable {

@@ -1,6 +1,7 @@
 // Creates a cluster on new hosts. Until the ledger is active on all hosts everything can be undone; after that nothing is ever
 // created again. Each part looks first, so that running it again continues where the last attempt ended.
 
+import AgentAPI
 import CoveyClient
 import Crypto
 import Glibc

@@ -1,5 +1,7 @@
 // Checks which certificates ports show: between all hosts, and after new certificates were installed.
 
+import AgentAPI
+import Certificates
 import Inventory
 import Planner
 import Protobuf

@@ -1,6 +1,7 @@
 // Gives holders an issuing authority. The key is made on the host, and the operator's authority certifies it over the agents'
 // mutual TLS. Hosts that the inventory no longer names lose theirs.
 
+import AgentAPI
 import Crypto
 import Inventory
 import Planner

@@ -2,6 +2,7 @@
 // operation stays open, to be continued or given up. A second signal ends the program at once, which is also safe, because agents
 // have recorded what they are doing.
 
+import AgentAPI
 import Glibc
 import Linux
 

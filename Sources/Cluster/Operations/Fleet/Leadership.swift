@@ -1,6 +1,7 @@
 // Finds the leader, and moves the leadership to another member. Success is judged by who leads afterwards, not by the answer to the
 // call.
 
+import AgentAPI
 import CoveyClient
 import Inventory
 import Planner

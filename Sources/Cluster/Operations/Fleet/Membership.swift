@@ -1,6 +1,7 @@
 // Adds and removes members. When the outcome of such a call is unknown it is never simply repeated. The list of members, read from
 // the majority, shows what happened.
 
+import AgentAPI
 import CoveyClient
 import Formats
 import Inventory

@@ -1,6 +1,7 @@
 // Delivers a program to the hosts and switches members to it. All hosts have the program before the first member is touched. A
 // member is switched right before its restart, and must then prove itself (`Restarts+Canary`).
 
+import AgentAPI
 import Inventory
 import Linux
 import Protobuf

@@ -1,5 +1,6 @@
 // Prints progress while an operation goes through its steps.
 
+import AgentAPI
 import Linux
 
 /// Prints a line when a step ends, with the time it took.

@@ -1,5 +1,6 @@
 // Asks the members how well they reach each other, before and after steps that cannot be undone.
 
+import AgentAPI
 import Formats
 import Inventory
 import Planner

@@ -1,6 +1,7 @@
 // Watches a member that was restarted with another program (`CanaryWatch`). If it does worse than its neighbours, it gets its old
 // program back.
 
+import AgentAPI
 import Inventory
 import JSON
 import Linux

@@ -1,5 +1,6 @@
 // Restarts members one after the other, each only while enough others keep the cluster running.
 
+import AgentAPI
 import Inventory
 import JSON
 import Planner

@@ -1,6 +1,8 @@
 // Locks out whoever was removed. The issuer knows all certificates of a host, so those of a dead host can be revoked, too. Every
 // host that answers is told at once, and a host that was away is told with the next change.
 
+import AgentAPI
+import Certificates
 import Crypto
 import Inventory
 import Linux

@@ -2,6 +2,7 @@
 // runs none, because whoever can write its inventory file must not be able to run programs. For the same reason hooks are
 // taken only from the operator's own file, never from an inventory that a host has supplied.
 
+import AgentAPI
 import Inventory
 import JSON
 import Linux

@@ -6,7 +6,9 @@
 //
 // Until --yes nothing is written but the inventory, here. It may be run again at any time.
 
+import AgentAPI
 import CLI
+import Certificates
 import CoveyClient
 import Crypto
 import Inventory

@@ -1,5 +1,6 @@
 // `covey apply`: creates the cluster, or changes it to match the inventory.
 
+import AgentAPI
 import CLI
 import Operations
 

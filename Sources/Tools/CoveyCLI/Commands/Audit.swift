@@ -3,6 +3,7 @@
 //
 // Exit codes: 0 all logs are intact, 1 a log is not intact or a host did not answer.
 
+import AgentAPI
 import CLI
 import Crypto
 import Inventory

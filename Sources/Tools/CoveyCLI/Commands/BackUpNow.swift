@@ -1,7 +1,9 @@
 // `covey backup now`: asks the host whose turn it is for a full backup, and waits until the backup is verified or has failed.
 
+import AgentAPI
 import BackupModel
 import CLI
+import Certificates
 import Crypto
 import Linux
 import Operations

@@ -1,5 +1,6 @@
 // The part of `covey doctor` that checks certificates: those of members, of agents, and on the operator's machine.
 
+import Certificates
 import Operations
 import Planner
 import Protobuf

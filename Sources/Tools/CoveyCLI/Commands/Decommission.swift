@@ -1,5 +1,6 @@
 // `covey decommission`: removes a host from the cluster, or ends the whole cluster. Data is set aside, not deleted.
 
+import AgentAPI
 import CLI
 import Operations
 import Protobuf

@@ -1,6 +1,8 @@
 // `covey env`: prints environment variables for etcdctl.
 
+import AgentAPI
 import CLI
+import Certificates
 import Crypto
 import Operations
 

@@ -2,8 +2,10 @@
 // to the wanted point become a snapshot file. Where there are no authorities, those from the backup are used. Hosts whose agents
 // belong to nobody yet are enrolled. From then on it is an ordinary restore.
 
+import AgentAPI
 import Backup
 import BackupModel
+import Certificates
 import Crypto
 import Glibc
 import Inventory

@@ -1,6 +1,7 @@
 // `covey kubeadm`: prints the configuration that kubeadm needs to use the cluster as its external etcd.
 
 import CLI
+import Certificates
 import Crypto
 import Inventory
 import JSON

@@ -1,6 +1,7 @@
 // `covey kubeadm restore`: like `covey restore`, but the Kubernetes API servers are stopped before and started afterwards. Where
 // members are static pods no agent can do this, so the command prints what to type on which node.
 
+import AgentAPI
 import CLI
 import CoveyClient
 import Crypto

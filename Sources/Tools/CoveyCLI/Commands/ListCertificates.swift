@@ -2,6 +2,7 @@
 // check-expiration`.
 
 import CLI
+import Certificates
 import Crypto
 import JSON
 import Linux

@@ -1,5 +1,6 @@
 // `covey member ls`: lists the members according to the ledger.
 
+import AgentAPI
 import CLI
 import Operations
 

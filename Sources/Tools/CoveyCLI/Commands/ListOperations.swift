@@ -1,5 +1,6 @@
 // `covey op ls` and `covey op show`: show recent operations, and the steps of one of them on each host.
 
+import AgentAPI
 import CLI
 import JSON
 import Operations

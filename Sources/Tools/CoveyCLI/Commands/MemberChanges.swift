@@ -1,5 +1,6 @@
 // `covey member add`, `remove` and `replace`: change the voters beyond what the inventory says, or before it says so.
 
+import AgentAPI
 import CLI
 import Operations
 

@@ -1,5 +1,6 @@
 // `covey migrate`: changes a cluster from etcd to Covey, or back. `Migration` does the work.
 
+import AgentAPI
 import CLI
 import Inventory
 import Operations

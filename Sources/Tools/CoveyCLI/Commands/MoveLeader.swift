@@ -1,5 +1,6 @@
 // `covey member move-leader`.
 
+import AgentAPI
 import CLI
 import Operations
 

@@ -2,6 +2,7 @@
 // involved.
 
 import CLI
+import Certificates
 import Crypto
 import Inventory
 import JSON

@@ -1,6 +1,8 @@
 // `covey operator ls` and `revoke`: list the operators who were admitted, and revoke their access.
 
+import AgentAPI
 import CLI
+import Certificates
 import Crypto
 import JSON
 import Operations

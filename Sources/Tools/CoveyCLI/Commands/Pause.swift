@@ -1,5 +1,6 @@
 // `covey pause` and `covey resume`: refuse or allow operations, on every host that answers.
 
+import AgentAPI
 import CLI
 import Operations
 

@@ -1,6 +1,7 @@
 // `covey plan`: shows what `covey up` would do, or explains a setting and where its value comes from.
 
 import CLI
+import Certificates
 import Crypto
 import Inventory
 import Operations
@@ -49,10 +50,10 @@ private struct PlanCommand {
                 "\(file.path) describes a multi-host cluster; to see its plan: covey apply --dry-run -f \(file.path)", of: "plan")
             return 3
         }
-        do throws(UpCommand.Refused) {
+        do throws(CommandFailure) {
             let ledger = KeyFile.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
             if KeyFile.exists(folder.ledger) && ledger == nil {
-                throw UpCommand.Refused(
+                throw CommandFailure(
                     code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
             }
             do throws(LocalPlan.Refusal) {
@@ -63,7 +64,7 @@ private struct PlanCommand {
                     Output.data(plan.text(file.inventory, ledger))
                 }
                 return 0
-            } catch { throw UpCommand.Refused(code: 3, text: "\(error.what).\n\(error.next)") }
+            } catch { throw CommandFailure(code: 3, text: "\(error.what).\n\(error.next)") }
         } catch {
             Output.problem(error.text, of: "plan")
             return error.code

@@ -1,5 +1,6 @@
 // `covey preflight`: checks whether the hosts can run members. The code that prints checks is here, too.
 
+import AgentAPI
 import CLI
 import JSON
 import Operations

@@ -1,6 +1,7 @@
 // `covey recover apply`: continues the cluster with the data of the member that the plan names, after somebody has typed the
 // cluster's name.
 
+import AgentAPI
 import CLI
 import Crypto
 import JSON

@@ -1,6 +1,7 @@
 // `covey recover plan`: helps after the loss of a majority. It says what would bring all data back and can wait for that. Otherwise
 // it says what would be lost by continuing with the best remaining data. It changes nothing.
 
+import AgentAPI
 import CLI
 import Crypto
 import Inventory

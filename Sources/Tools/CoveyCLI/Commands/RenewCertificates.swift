@@ -1,7 +1,9 @@
 // `covey certs renew` and `covey certs repair`: choose the hosts and check that they can be reached. `CertificateRenewal` does the
 // work.
 
+import AgentAPI
 import CLI
+import Certificates
 import Operations
 import Planner
 import Protobuf

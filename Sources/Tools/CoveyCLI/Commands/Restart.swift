@@ -1,5 +1,6 @@
 // `covey restart`.
 
+import AgentAPI
 import CLI
 import Operations
 

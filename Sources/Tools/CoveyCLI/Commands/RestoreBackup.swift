@@ -1,5 +1,6 @@
 // `covey restore`: continues a cluster from a backup, on its old hosts or on new ones. Data that is left on them is set aside.
 
+import AgentAPI
 import CLI
 import CoveyClient
 import Crypto

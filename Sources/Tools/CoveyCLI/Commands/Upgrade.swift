@@ -1,5 +1,6 @@
 // `covey upgrade`, `covey rollback` and `covey finalize`. `Upgrade`, `Rollback` and `Finalization` do the work.
 
+import AgentAPI
 import CLI
 import Operations
 import Planner

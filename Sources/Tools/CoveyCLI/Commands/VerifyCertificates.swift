@@ -1,5 +1,6 @@
 // `covey certs verify`: shows which certificates the members' ports present, as seen from every host.
 
+import AgentAPI
 import CLI
 import JSON
 import Operations

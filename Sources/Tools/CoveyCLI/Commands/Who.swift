@@ -3,6 +3,7 @@
 //
 // Exit codes: 0 it is known, 1 it is not, or nobody could be asked.
 
+import AgentAPI
 import CLI
 import CoveyClient
 import Crypto
@@ -56,7 +57,7 @@ private struct WhoCommand: Sendable {
             }
             loop.run()
             return outcome.code
-        } catch let error as UpCommand.Refused {
+        } catch let error as CommandFailure {
             Output.problem(error.text, of: "who")
             return error.code
         } catch {

@@ -1,5 +1,7 @@
 // Tells people how to connect to the cluster with etcdctl: as environment variables in a file, and as text to paste.
 
+import AgentAPI
+import Certificates
 import Inventory
 import JSON
 import Operations

@@ -2,6 +2,7 @@
 // has one certificate for clients and one for members, and the operator has one. Good certificates are kept; those that are due, do
 // not fit or cannot be read are replaced with new keys.
 
+import Certificates
 import Crypto
 import Glibc
 import Inventory

@@ -2,6 +2,8 @@
 // decides who is a member: that of a local cluster, that of the agents where the operator's identity is present, or the copy on a
 // host.
 
+import AgentAPI
+import Certificates
 import Crypto
 import Inventory
 import Linux
@@ -67,13 +69,13 @@ struct ClusterLook: Sendable {
     }
 
     /// Call this before asking anything, because without a cluster there are no credentials either.
-    func prepare() throws(UpCommand.Refused) {
+    func prepare() throws(CommandFailure) {
         switch standpoint {
         case .local: _ = try localLedger()
         case .fleet: FleetAuthorities.renewOperator(folder, inventory)
-        case .waiting(let news): throw UpCommand.Refused(code: 3, text: "there is no cluster \(inventory.name) yet. \(news)")
+        case .waiting(let news): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(news)")
         case .outside where !credentials.areNone && !KeyFile.exists(credentials.certificate):
-            throw UpCommand.Refused(
+            throw CommandFailure(
                 code: ClusterReport.Level.unknown.exitCode,
                 text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
                     + "(\(credentials.certificate)). To manage the cluster from here: covey operator request NAME")
@@ -82,16 +84,16 @@ struct ClusterLook: Sendable {
     }
 
     /// Nil when agents cannot be asked from here.
-    func agents() throws(UpCommand.Refused) -> Agents? {
+    func agents() throws(CommandFailure) -> Agents? {
         guard case .fleet = standpoint else { return nil }
         try renewOperator()
         do throws(FleetFailure) { return try Agents(inventory, folder) } catch {
-            throw UpCommand.Refused(code: error.code, text: error.text)
+            throw CommandFailure(code: error.code, text: error.text)
         }
     }
 
     func observe(_ gateway: Gateway, _ agents: Agents?, _ memory: inout StatusMemory)
-        async throws(UpCommand.Refused) -> ClusterReport
+        async throws(CommandFailure) -> ClusterReport
     {
         var evidence = ClusterReport.Evidence()
         var notes: [String] = []
@@ -118,7 +120,7 @@ struct ClusterLook: Sendable {
             evidence.applyCommand = "covey apply -f \(file.path)"
             if evidence.ledger == nil && !evidence.isBlind && evidence.silentAgents.isEmpty {
                 let news = evidence.news.map { "\n  - \($0)" }.joined()
-                throw UpCommand.Refused(
+                throw CommandFailure(
                     code: 3, text: "no agent has a record of cluster \(inventory.name); create it: \(evidence.applyCommand)\(news)")
             }
             evidence.ledger = evidence.ledger ?? memory.ledger
@@ -152,7 +154,7 @@ struct ClusterLook: Sendable {
     }
 
     /// On a machine with the authorities, every command renews the operator's own certificates in time.
-    private func renewOperator() throws(UpCommand.Refused) {
+    private func renewOperator() throws(CommandFailure) {
         let path = FleetAuthorities.operatorFolder(folder) + "/agent.crt"
         let now = Int64(Clock.wall() / 1_000_000_000)
         do throws(PKIError) {
@@ -166,17 +168,17 @@ struct ClusterLook: Sendable {
                 // Told by `prepare`. Who only looks needs no authority while these are good.
                 guard let leaf = try Certificate.load(path).first, leaf.notAfter > now else { throw error }
             }
-        } catch { throw UpCommand.Refused(code: 3, text: "\(error)") }
+        } catch { throw CommandFailure(code: 3, text: "\(error)") }
     }
 
-    private func localLedger() throws(UpCommand.Refused) -> Ledger {
+    private func localLedger() throws(CommandFailure) -> Ledger {
         guard KeyFile.exists(folder.ledger) else {
-            throw UpCommand.Refused(
+            throw CommandFailure(
                 code: 3, text: "there is no cluster \(inventory.name) in \(folder.root); create it: covey up \(file.path)"
             )
         }
         guard let ledger = try Ledger.load(folder.ledger) else {
-            throw UpCommand.Refused(code: 1, text: "\(folder.ledger) is not a valid membership ledger")
+            throw CommandFailure(code: 1, text: "\(folder.ledger) is not a valid membership ledger")
         }
         return ledger
     }

@@ -38,7 +38,7 @@ extension Verb {
             gateway.stop()
             _ = consume signals
             return 0
-        } catch let error as UpCommand.Refused {
+        } catch let error as CommandFailure {
             Output.problem(error.text, of: "ui")
             return error.code
         } catch let error as StatusPageFeed.Refusal {

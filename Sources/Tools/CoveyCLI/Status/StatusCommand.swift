@@ -1,5 +1,6 @@
 // `covey status`: asks every member of a cluster (`ClusterLook`) and shows what they say. The exit code is the verdict.
 
+import AgentAPI
 import CLI
 import Inventory
 import Linux
@@ -53,8 +54,8 @@ private struct StatusCommand {
             Task {
                 var memory = StatusMemory()
                 while true {
-                    let report: Result<ClusterReport, UpCommand.Refused>
-                    do throws(UpCommand.Refused) {
+                    let report: Result<ClusterReport, CommandFailure>
+                    do throws(CommandFailure) {
                         report = .success(try await look.observe(gateway, agents, &memory))
                     } catch { report = .failure(error) }
                     mailbox.post { screen.show(report) }
@@ -67,7 +68,7 @@ private struct StatusCommand {
             gateway.stop()
             _ = consume signals
             return screen.code
-        } catch let error as UpCommand.Refused {
+        } catch let error as CommandFailure {
             Output.problem(error.text, of: "status")
             return error.code
         } catch {

@@ -1,6 +1,7 @@
 // Fills the status page of `covey up` and `covey ui` with what `covey status` would say now: every second while somebody has the
 // page open, otherwise every twenty seconds for the plots.
 
+import AgentAPI
 import Console
 import Crypto
 import Glibc

@@ -33,7 +33,7 @@ final class StatusScreen: @unchecked Sendable {
         loop.stop()
     }
 
-    func show(_ result: Result<ClusterReport, UpCommand.Refused>) {
+    func show(_ result: Result<ClusterReport, CommandFailure>) {
         switch result {
         case .failure(let refused):
             code = refused.code

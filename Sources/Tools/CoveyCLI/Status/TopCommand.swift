@@ -1,5 +1,6 @@
 // `covey top`: shows how busy the members are, live on a terminal, or once as plain text without one.
 
+import AgentAPI
 import CLI
 import Console
 import CoveyClient
@@ -58,7 +59,7 @@ private struct TopCommand {
             let changes = countsKeys ? try ChangeCounter(look) : nil
             let (command, mailbox, outcome) = (self, loop.mailbox, Outcome(loop))
             Task {
-                do throws(UpCommand.Refused) {
+                do throws(CommandFailure) {
                     try await command.show(isLive: isLive, gateway, agents, changes)
                 } catch {
                     Output.problem(error.text, of: "top")
@@ -70,7 +71,7 @@ private struct TopCommand {
             gateway.stop()
             _ = consume signals
             return outcome.code
-        } catch let error as UpCommand.Refused {
+        } catch let error as CommandFailure {
             Output.problem(error.text, of: "top")
             return error.code
         } catch {
@@ -80,7 +81,7 @@ private struct TopCommand {
     }
 
     /// The first look is only the starting point for the counts.
-    private func show(isLive: Bool, _ gateway: Gateway, _ agents: Agents?, _ changes: ChangeCounter?) async throws(UpCommand.Refused) {
+    private func show(isLive: Bool, _ gateway: Gateway, _ agents: Agents?, _ changes: ChangeCounter?) async throws(CommandFailure) {
         var (watch, memory) = (PaceWatch(), StatusMemory())
         _ = watch.saw(await PaceKeeper.ask(look.file.inventory.hosts, gateway), at: Clock.monotonic())
         _ = await Self.clients(look.file.inventory.hosts, gateway)
@@ -148,10 +149,10 @@ private final class ChangeCounter: Sendable {
         client = try Client(configuration)
     }
 
-    func begin() async throws(UpCommand.Refused) {
+    func begin() async throws(CommandFailure) {
         let watch: Watch
         do throws(ClientError) { watch = try await client.watch(.all) } catch {
-            throw UpCommand.Refused(code: 1, text: "cannot watch the keys: \(error)")
+            throw CommandFailure(code: 1, text: "cannot watch the keys: \(error)")
         }
         Task {
             // The watch continues elsewhere by itself. When it ends for good, there is nothing more to count.

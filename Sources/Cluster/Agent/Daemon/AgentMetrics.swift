@@ -1,0 +1,187 @@
+// The agent's metrics for Prometheus. For each cluster with a member on this host they show its health in five levels, the age of
+// that information, how long certificates remain valid, and the result of the last operation. `Templates/covey-alerts.yaml` has the
+// alert rules.
+
+import CLI
+import Compatibility
+import Host
+import Inventory
+import Linux
+import Planner
+import Primitives
+import Protobuf
+import Telemetry
+
+/// One cluster at one moment, as this host's agent sees it.
+struct ClusterSight: Sendable {
+    var cluster: String
+    /// Monotonic nanoseconds.
+    var at: UInt64
+    var report: ClusterReport?
+    var unit: AgentPB.UnitState
+    /// Seconds left, by kind.
+    var certificates: [String: Int64]
+    var operation: AgentPB.Operation?
+    var isPaused: Bool
+    /// Nanoseconds within which 99 of 100 syncs of this host's member ended in the last minute; nil when there were too few.
+    var syncTime: UInt64?
+    /// Problems of this host's member and of its files.
+    var troubles: [Trouble] = []
+    var differences = 0
+    /// Nil when no backups are taken.
+    var backup: BackupAge?
+    /// The file system with the data of this host's member.
+    var disk: DiskRoom?
+
+    /// For STATUS=.
+    var text: String {
+        report.map { "cluster \($0.level.name) \($0.votersHealthy)/\($0.voters) can lose \($0.tolerance)" } ?? ""
+    }
+
+    /// What is wrong here, also for STATUS=; empty when nothing is.
+    var warning: String {
+        let differs = differences > 0 ? ["differs from the inventory: covey apply"] : []
+        return (troubles.map { $0.text.uppercased() } + differs).joined(separator: ", ")
+    }
+}
+
+final class AgentMetrics: Sendable {
+    private let registry = MetricsRegistry()
+    private let sights = Mutex<[String: ClusterSight]>([:])
+    private let agentCertificateLeft = Mutex<Int64>(0)
+    private let clock: @Sendable () -> (monotonic: UInt64, wall: Int64)
+
+    static let contentType = MetricsRegistry.contentType
+
+    init(
+        host: String,
+        clock: @escaping @Sendable () -> (monotonic: UInt64, wall: Int64) = {
+            (Clock.monotonic(), Int64(Clock.wall() / 1_000_000_000))
+        }
+    ) {
+        self.clock = clock
+        registry.gauges("covey_agent_info", "Always 1. The labels give the agent's version and host.", ["host", "version"])(
+            host, ProgramVersion.covey
+        ).set(1.0)
+        registry.read("covey_agent_certificate_seconds_left", "Remaining validity of the agent's own certificate.") {
+            [unowned self] in [.init(Double(agentCertificateLeft.withLock { $0 }))]
+        }
+        declareCluster()
+        declareMember()
+        declareBackups()
+        declareOperation()
+    }
+
+    func saw(_ sight: ClusterSight) { sights.withLock { $0[sight.cluster] = sight } }
+    func sawAgentCertificate(secondsLeft: Int64) { agentCertificateLeft.withLock { $0 = secondsLeft } }
+    /// Removes clusters without a member on this host.
+    func keep(_ clusters: [String]) { sights.withLock { all in all = all.filter { clusters.contains($0.key) } } }
+    func sight(_ cluster: String) -> ClusterSight? { sights.withLock { $0[cluster] } }
+
+    var text: String { String(decoding: registry.exposition(), as: UTF8.self) }
+
+    // MARK: Families
+
+    private func each(
+        _ name: String, _ help: String, type: String = "gauge", _ value: @escaping @Sendable (ClusterSight) -> Double?
+    ) {
+        registry.read(name, help, type: type) { [unowned self] in
+            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.compactMap { sight in
+                value(sight).map { .init($0, [("cluster", sight.cluster)]) }
+            }
+        }
+    }
+
+    private func declareCluster() {
+        each(
+            "covey_cluster_level", "Cluster health: 0 healthy, 1 degraded, 2 at risk, 3 no quorum, 4 unknown."
+        ) { Double($0.report?.level.rawValue ?? ClusterReport.Level.unknown.rawValue) }
+        each("covey_cluster_voters", "Number of voters in the membership ledger.") { $0.report.map { Double($0.voters) } }
+        each("covey_cluster_voters_healthy", "Number of voters that are reachable and healthy.") {
+            $0.report.map { Double($0.votersHealthy) }
+        }
+        each("covey_cluster_quorum", "Voters needed for a quorum.") { $0.report.map { Double($0.quorum) } }
+        each("covey_cluster_tolerance", "Number of additional voter failures that the cluster can tolerate.") {
+            $0.report.map { Double($0.tolerance) }
+        }
+        each("covey_cluster_has_leader", "1 if the cluster has a healthy leader.") { $0.report.map { $0.leader == nil ? 0 : 1 } }
+        each("covey_cluster_differences", "Number of differences between the cluster and its inventory.") {
+            $0.report.map { Double($0.drift.count) }
+        }
+        each("covey_cluster_generation", "Inventory generation recorded in the membership ledger.") {
+            $0.report.map { Double($0.generation) }
+        }
+        let clock = clock
+        each("covey_cluster_observed_age_seconds", "Time since the agent last probed this cluster.") {
+            Double(clock().monotonic &- $0.at) / 1e9
+        }
+    }
+
+    private func declareMember() {
+        each("covey_member_running", "1 when the unit of this host's member is active.") {
+            $0.unit.active == "active" ? 1 : 0
+        }
+        each("covey_member_restarts_total", "Times the supervisor restarted this host's member.", type: "counter") {
+            Double($0.unit.restarts)
+        }
+        each(
+            HostPage.syncFamily, "Member's WAL fsync latency, p99 over the last minute. Absent if there were too few samples."
+        ) { $0.syncTime.map { Double($0) / 1e9 } }
+        each(HostPage.differenceFamily, "Number of differences between this host and the inventory.") { Double($0.differences) }
+        registry.read(HostPage.troubleFamily, "1 while the labeled problem affects this host's member.") { [unowned self] in
+            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+                Trouble.allCases.map {
+                    .init(sight.troubles.contains($0) ? 1 : 0, [("cluster", sight.cluster), ("trouble", $0.rawValue)])
+                }
+            }
+        }
+        each(HostPage.diskFreeFamily, "Free space on the file system with the data of this host's member.") {
+            $0.disk.map { Double($0.freeBytes) }
+        }
+        each(HostPage.diskSizeFamily, "Size of the file system with the data of this host's member.") {
+            $0.disk.map { Double($0.sizeBytes) }
+        }
+        registry.read(
+            HostPage.certificateFamily, "Remaining validity of the certificates of this host's member."
+        ) { [unowned self] in
+            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+                sight.certificates.sorted { $0.key < $1.key }.map {
+                    .init(Double($0.value), [("cluster", sight.cluster), ("certificate", $0.key)])
+                }
+            }
+        }
+        registry.read("covey_member_lag_entries", "Number of Raft entries by which each member lags behind the most advanced one.") {
+            [unowned self] in
+            sights.withLock { $0 }.values.sorted { $0.cluster < $1.cluster }.flatMap { sight in
+                (sight.report?.rows ?? []).compactMap { row in
+                    row.isMember
+                        ? row.lag.map { .init(Double($0), [("cluster", sight.cluster), ("member", row.host.name)]) }
+                        : nil
+                }
+            }
+        }
+    }
+
+    private func declareBackups() {
+        each(
+            "covey_backup_age_seconds", "Time since the last verified backup was taken, or since backups were configured if there is none."
+        ) {
+            $0.backup.map { Double($0.seconds) }
+        }
+        each("covey_backup_interval_seconds", "Time between two scheduled backups.") { $0.backup?.interval.map { Double($0) } }
+    }
+
+    private func declareOperation() {
+        let clock = clock
+        each("covey_operation_open", "1 while an operation is in progress or interrupted.") { $0.operation?.state == "open" ? 1 : 0 }
+        each("covey_operation_open_seconds", "Time since the open operation was started or resumed.") { sight in
+            guard let operation = sight.operation, operation.state == "open" else { return 0 }
+            return Double(max(0, clock().wall - operation.changed))
+        }
+        each("covey_operation_failed", "1 if the last operation failed or was aborted.") {
+            $0.operation?.state == "failed" || $0.operation?.state == "aborted" ? 1 : 0
+        }
+        each("covey_operation_epoch", "Fencing epoch of the last operation. Increases monotonically.") { Double($0.operation?.epoch ?? 0) }
+        each("covey_cluster_paused", "1 while operations are paused (covey pause).") { $0.isPaused ? 1 : 0 }
+    }
+}

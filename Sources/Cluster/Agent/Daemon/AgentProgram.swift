@@ -1,0 +1,326 @@
+// `covey agent`, the daemon on each host. It serves the operator's commands on port 2378, reports to systemd, and checks the health
+// of the members it runs.
+
+import Crypto
+import Glibc
+import HTTP1
+import Host
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Protobuf
+import Systemd
+import TLS
+import Telemetry
+import Transport
+
+final class AgentProgram {
+    struct Settings {
+        var root: String
+        /// Empty: systemd, if it runs this machine.
+        var supervisor: String
+        /// HOST:PORT; empty: the agent's address with the usual port; `off`: none.
+        var metrics = ""
+        /// HOST:PORT of the status page; empty: only this machine, at the usual port; `off`: none.
+        var page = ""
+        /// The inventory file to follow; empty: the usual path; `off`: none.
+        var inventory = ""
+        /// The pause after each member that is restarted.
+        var soak = Duration.seconds(30)
+        /// Why the server would refuse a configuration file.
+        var refusal: @Sendable ([UInt8]) -> String? = { _ in nil }
+    }
+
+    private let loop: EventLoop
+    private let keeper: HostKeeper
+    private let service: AgentService
+    private let tls: TLSContext
+    private let manager = ServiceManager()
+    private let pages: HTTP1Client
+    private let metrics: AgentMetrics
+    private let watch: ClusterWatch
+    /// Nil when the status page is switched off.
+    private let page: AgentPage?
+    private let pageAddress: String
+    private let regular: RegularWorks
+    private let convergence: Convergence?
+    private let metricsAddress: String
+    private let metricsServer: GRPCServer
+    private var metricsListener: Listener?
+    private var listener: Listener?
+    private var signals: SignalWatch?
+    private var status = ""
+    /// What to report about the agent's own certificate; empty while it is valid.
+    private var identity = ""
+
+    static func run(_ settings: Settings) -> Int32 {
+        do {
+            let agent = try AgentProgram(settings)
+            return try agent.serve()
+        } catch {
+            Output.error("covey agent: \(error)\n")
+            return 1
+        }
+    }
+
+    struct Refused: Error, CustomStringConvertible { var description: String }
+
+    private init(_ settings: Settings) throws {
+        let folders = AgentFolders(root: settings.root)
+        guard KeyFile.exists(folders.hostFile) else {
+            throw Refused(
+                description:
+                    "this host is not enrolled (\(folders.hostFile) does not exist); on the operator's machine, run: covey enroll HOST"
+            )
+        }
+        guard let json = try? JSONValue(parsing: KeyFile.read(folders.hostFile).bytes), let host = HostRecord(json)
+        else {
+            throw Refused(description: "\(folders.hostFile) cannot be read; enroll this host again")
+        }
+        guard let program = MemberProcess.ownProgram() else {
+            throw Refused(description: "cannot find the covey binary through /proc/self/exe")
+        }
+        let usesSystemd = settings.supervisor.isEmpty ? SystemBus.isPresent : settings.supervisor == "systemd"
+        let backend: any ServiceBackend =
+            usesSystemd ? SystemdBackend(ForeignUnits(folders: folders)) : ProcessBackend(folders, program: program)
+        loop = try EventLoop()
+        // Must come before any thread is created, because threads inherit the blocked signals.
+        var stop: (() -> Void)?
+        signals = try SignalWatch(loop) { _ in stop?() }
+        folders.mendIdentity()
+        var configuration = TLSConfiguration.server(
+            certificate: folders.certificate, key: folders.key, trustedCA: folders.authority)
+        configuration.minimumVersion = .tls13
+        configuration.applicationProtocols = ["h2"]
+        configuration.revocationFile = folders.revokedIdentities
+        keeper = HostKeeper(folders, host, backend)
+        keeper.refusal = settings.refusal
+        try keeper.identity.writeRevoked()
+        tls = try TLSContext(configuration)
+        service = AgentService(loop, keeper)
+        service.routeStepsAndQueries()
+        pages = HTTP1Client(loop: loop, tls: nil, resolver: Resolver(loop))
+        metrics = AgentMetrics(host: host.name)
+        page = settings.page == "off" ? nil : AgentPage(loop, folders, host)
+        pageAddress = settings.page
+        watch = ClusterWatch(loop, service, metrics, page)
+        regular = RegularWorks(loop, service, folders, host: host.name)
+        let file = settings.inventory.isEmpty ? folders.root + HostInventory.usualPath : settings.inventory
+        convergence =
+            settings.inventory == "off"
+            ? nil : Convergence(loop, service, folders, host.name, path: file, soak: settings.soak)
+        metricsAddress = settings.metrics
+        metricsServer = GRPCServer(loop: loop, router: GRPCRouter())
+        stop = { [loop] in loop.stop() }
+    }
+
+    private func serve() throws -> Int32 {
+        let host = keeper.host
+        let addresses = try SocketAddress.resolve(host: host.address, port: String(host.port), passive: true)
+        guard let address = addresses.first else {
+            throw Refused(description: "\(host.address) is not an address of this host")
+        }
+        do throws(SystemError) {
+            listener = try Listener(address, loop: loop, makeRoom: { [service] in GRPCServer.makeRoom(in: [service.server], for: $0) }) {
+                [self] descriptor in
+                service.server.add(descriptor, tls: tls.makeServerSession(), grpcOnly: true)
+            }
+        } catch {
+            guard error.code == EADDRNOTAVAIL else { throw error }
+            throw Refused(
+                description: "this host was enrolled as \(host.name) at \(host.address), which is not one of its addresses. Was "
+                    + "\(keeper.folders.identity) copied from that host? To give this host its own identity, run on the operator's "
+                    + "machine: covey enroll HOST")
+        }
+        try tellMetrics(host)
+        if let news = try page?.listen(pageAddress) { Output.error("covey agent: \(news)\n") }
+        service.begin()
+        service.onHost { keeper in for name in keeper.clusters { keeper.cluster(name).recover() } }
+        watch.begin()
+        convergence?.begin()
+        look()
+        regular.look()
+        heartbeat()
+        tick()
+        HostEvent.ready(address: "\(address)", supervisor: keeper.backend.name).tell(on: host.name, of: "")
+        try manager.ready(status: "\(host.name) ready")
+        loop.run()
+        // If systemd no longer listens, there is nobody to tell.
+        try? manager.stopping()
+        listener?.stop()
+        metricsListener?.stop()
+        page?.stop()
+        return 0
+    }
+
+    /// Served without TLS, as exporters do. The page contains no secrets, and requests can only read.
+    private func tellMetrics(_ host: HostRecord) throws {
+        guard metricsAddress != "off" else { return }
+        let usual = "\(AddressText.inURL(host.address)):\(HostPage.port)"
+        let wanted = metricsAddress.isEmpty ? usual : metricsAddress
+        guard let address = try SocketAddress.listening(at: wanted) else {
+            throw Refused(description: "--metrics \(wanted): expected HOST:PORT or off")
+        }
+        metricsServer.router.http = { [metrics, unowned metricsServer] request, call, _ in
+            let isKnown = request.path == "/metrics" && request.method == "GET"
+            metricsServer.respond(
+                call, status: isKnown ? 200 : 404,
+                headers: [("Content-Type", isKnown ? AgentMetrics.contentType : "text/plain; charset=utf-8")],
+                body: Array((isKnown ? metrics.text : "see /metrics\n").utf8))
+        }
+        metricsListener = try Listener(
+            address, loop: loop, makeRoom: { [metricsServer] in GRPCServer.makeRoom(in: [metricsServer], for: $0) }
+        ) {
+            [metricsServer] descriptor in
+            metricsServer.add(descriptor, httpOnly: true)
+        }
+    }
+
+    // MARK: From time to time
+
+    private func tick() {
+        guard keeper.backend.name == "processes" else { return }
+        service.onHost { $0.backend.tick() }
+        loop.schedule(after: 200_000_000) { [weak self] in self?.tick() }
+    }
+
+    /// Goes through the host's thread, so that an agent that hangs there is restarted as well.
+    private func heartbeat() {
+        guard let interval = manager.watchdogInterval else { return }
+        let mailbox = loop.mailbox
+        let manager = manager
+        service.onHost { _ in
+            mailbox.post {
+                // A lost datagram is followed by another one.
+                try? manager.watchdog()
+            }
+        }
+        loop.schedule(after: interval / 2) { [weak self] in self?.heartbeat() }
+    }
+
+    private func look() {
+        let service = service
+        let box = Weak(self)
+        let mailbox = loop.mailbox
+        service.onHost { keeper in
+            let members = keeper.clusters.map { name in
+                let hosted = keeper.cluster(name)
+                hosted.server.haveUnitsRead()
+                // The steps report a ledger that cannot be read.
+                hosted.admission.open(try? hosted.records.ledger())
+                return Seen(
+                    cluster: name,
+                    port: hosted.inventory?.hosts.first { $0.name == keeper.host.name }?.metricsPort,
+                    unit: (try? keeper.backend.state(name)) ?? AgentPB.UnitState(active: "unknown"),
+                    operation: hosted.records.lastOperation(), certificates: hosted.certificates.news())
+            }
+            let news = keeper.identity.news()
+            mailbox.post {
+                box.value?.identity = news.level > .good ? news.text : ""
+                box.value?.saw(members)
+            }
+        }
+        loop.schedule(after: 5_000_000_000) { [weak self] in self?.look() }
+    }
+
+    private struct Seen: Sendable {
+        var cluster: String
+        var port: Int?
+        var unit: AgentPB.UnitState
+        var operation: AgentPB.Operation?
+        var certificates: CertificateNews?
+    }
+
+    private func saw(_ members: [Seen]) {
+        var parts: [String] = []
+        for member in members {
+            let health = service.health[member.cluster] ?? "health not known yet"
+            var text = "\(member.cluster) \(member.unit.active)"
+            if member.unit.active == "active" {
+                text += ", \(health)"
+                if let cluster = metrics.sight(member.cluster)?.text, !cluster.isEmpty { text += ", \(cluster)" }
+                ask(member)
+            } else {
+                service.health[member.cluster] = nil
+                service.syncs[member.cluster] = nil
+                service.replacedLibraries[member.cluster] = nil
+            }
+            if let warning = metrics.sight(member.cluster)?.warning, !warning.isEmpty { text += ", \(warning)" }
+            if let operation = member.operation, operation.state == "open" {
+                text += ", operation \(operation.kind) in progress"
+            }
+            if let news = member.certificates, news.level > .good { text += ", \(news.text)" }
+            parts.append(text)
+        }
+        if parts.isEmpty { parts.append("\(keeper.host.name) ready, no member") }
+        if let news = convergence?.news, !news.news.isEmpty, !news.isSettled {
+            parts.append("inventory file: \(news.news.split(separator: "\n").joined(separator: " ").prefix(300))")
+        }
+        if !identity.isEmpty { parts.append(identity) }
+        let text = parts.joined(separator: " · ")
+        guard text != status else { return }
+        status = text
+        // A failure is ignored here as well.
+        try? manager.status(text)
+    }
+
+    private func ask(_ member: Seen) {
+        guard let port = member.port else { return }
+        get("/health", port) { [weak self] page in self?.heard(member.cluster, Self.health(page)) }
+        get("/metrics", port) { [weak self] page in
+            // The health page reports a member that does not answer.
+            guard let self, case .success(let body) = page else { return }
+            let page = String(decoding: body, as: UTF8.self)
+            service.syncs[member.cluster, default: SyncTimes()].saw(page, at: loop.now)
+            // Upstream's server does not report this.
+            let replaced = page.split(separator: "\n").first { $0.hasPrefix(ProcessMetrics.replacedLibraries + " ") }
+            service.replacedLibraries[member.cluster] = replaced?.split(separator: " ").last.flatMap { Double($0) }.map { Int($0) }
+        }
+    }
+
+    private func get(_ path: String, _ port: Int, _ done: @escaping (Result<[UInt8], HTTPClientError>) -> Void) {
+        var request = HTTP1ClientRequest("GET", path)
+        request.timeout = 3_000_000_000
+        _ = pages.send(request, to: HTTPOrigin(isTLS: false, host: "127.0.0.1", port: String(port)), Page(done))
+    }
+
+    private static func health(_ page: Result<[UInt8], HTTPClientError>) -> String {
+        switch page {
+        case .failure(let error): return "unreachable: \(error)"
+        case .success(let body):
+            // An answer that is not JSON does not report any health.
+            let json = try? JSONValue(parsing: body)
+            if json?["health"]?.string == "true" { return "healthy" }
+            return "unhealthy: \(json?["reason"]?.string ?? String(decoding: body.prefix(80), as: UTF8.self))"
+        }
+    }
+
+    private func heard(_ cluster: String, _ text: String) {
+        let before = service.health[cluster]
+        service.health[cluster] = text
+        guard let before, before != text else { return }
+        HostEvent.health(before: before, now: text).tell(on: keeper.host.name, of: cluster)
+    }
+
+    private final class Page: HTTP1ResponseHandler {
+        /// No member's page is this long, so the rest is not read.
+        private static let bytesMax = 4 << 20
+        private var body: [UInt8] = []
+        private let done: (Result<[UInt8], HTTPClientError>) -> Void
+
+        init(_ done: @escaping (Result<[UInt8], HTTPClientError>) -> Void) { self.done = done }
+
+        func head(_ head: HTTPResponseHead) {}
+        func body(_ bytes: RawSpan) { if body.count < Self.bytesMax { body.append(bytes) } }
+        func failed(_ error: HTTPClientError) { done(.failure(error)) }
+        func ended() { done(.success(body)) }
+    }
+
+    /// Created and used only on the loop.
+    private final class Weak: @unchecked Sendable {
+        weak var value: AgentProgram?
+        init(_ value: AgentProgram) { self.value = value }
+    }
+}

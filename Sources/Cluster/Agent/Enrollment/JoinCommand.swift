@@ -1,0 +1,109 @@
+// `covey agent join` gives a host's agent its identity. `covey enroll`, on the operator's machine, runs it twice over ssh: first to
+// create a key and return a request, then to deliver the certificate. The key never leaves the host. Input comes through standard
+// input, never on a command line that others can see. With a token it is typed on the host itself, see TokenJoin.
+
+import Certificates
+import Crypto
+import Glibc
+import Host
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Systemd
+
+struct JoinCommand {
+    let folders: AgentFolders
+
+    struct Refused: Error, CustomStringConvertible { var description: String }
+
+    func run(_ phase: String) -> Int32 {
+        do {
+            let input = try JSONValue(parsing: StandardInput.read())
+            switch phase {
+            case "request": Output.data(try request(input).text() + "\n")
+            case "install": Output.data(try install(input).text() + "\n")
+            default: throw Refused(description: "`covey agent join` is used internally by `covey enroll`; expected request or install")
+            }
+            return 0
+        } catch {
+            Output.problem("\(error)", of: "agent join")
+            return 3
+        }
+    }
+
+    private var pendingKey: String { folders.pendingKey }
+    private var pendingHost: String { folders.identity + "/host.json.pending" }
+
+    private func request(_ input: JSONValue) throws -> JSONValue {
+        guard let host = HostRecord(input) else { throw Refused(description: "the request names no host") }
+        // A refusal is reported before anything is made, here or on the operator's machine. The check that counts is repeated when
+        // the identity arrives.
+        try Allegiance(folders).check(pin: input["pin"]?.string ?? "", release: input["release"]?.string ?? "")
+        let pem = try prepare(host.name)
+        try notePending(host)
+        return .object([.init("request", .string(pem))])
+    }
+
+    func notePending(_ host: HostRecord) throws(PKIError) {
+        try KeyFile.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
+    }
+
+    /// Makes a key, and returns the request to certify it, in PEM form.
+    func prepare(_ name: String) throws -> String {
+        guard isPlainName(name) else { throw Refused(description: "\"\(name)\" is not a valid name for a host") }
+        if let bytes = try? KeyFile.read(folders.hostFile).bytes, let json = try? JSONValue(parsing: bytes),
+            let old = HostRecord(json), old.name != name, !isElsewhere(old.address)
+        {
+            throw Refused(
+                description: "this host is already enrolled as \(old.name), not \(name). Hosts cannot be renamed: use \(old.name) in the "
+                    + "inventory")
+        }
+        try KeyFile.makeFolder(folders.identity, mode: 0o755)
+        guard unsafe chmod(folders.identity, 0o700) == 0 else { throw SystemError("chmod", folders.identity) }
+        let key = try PrivateKey.generate()
+        try KeyFile.write(key.pem, to: pendingKey, mode: 0o600)
+        let csr = try SigningRequest.create(key: key, commonName: "agent:\(name)")
+        return String(decoding: csr.pem, as: UTF8.self)
+    }
+
+    /// An identity with another host's address was copied from there, and is replaced. Of a name nobody can tell.
+    private func isElsewhere(_ address: String) -> Bool {
+        SocketAddress.literal(host: address, port: "0") != nil && !Socket.isOfThisHost(address)
+    }
+
+    private func install(_ input: JSONValue) throws -> JSONValue {
+        guard let certificate = input["certificate"]?.string, let authority = input["authority"]?.string,
+            let pin = input["pin"]?.string
+        else { throw Refused(description: "the request contains no certificate") }
+        let isStarted = try take(
+            certificate: Array(certificate.utf8), authority: Array(authority.utf8), pin: pin, release: input["release"]?.string ?? "")
+        return .object([.init("started", .string(isStarted ? "systemd" : "no"))])
+    }
+
+    /// Returns true when the agent was started with it.
+    func take(certificate: [UInt8], authority: [UInt8], pin: String, release: String) throws -> Bool {
+        let ca = try Certificate.chain(pem: authority, source: "CA certificate")
+        guard AuthorityPin.matches(pin, ca[0]) else {
+            throw Refused(description: "the CA does not match the expected fingerprint (\(pin.prefix(16)))")
+        }
+        let leaf = try Certificate.chain(pem: certificate, source: "certificate")[0]
+        guard leaf.belongs(to: try PrivateKey.load(pendingKey)) else {
+            throw Refused(description: "the certificate does not match the key generated on this host")
+        }
+        try Allegiance(folders).change(to: ca[0], release: release)
+        try KeyFile.write(authority, to: folders.authority, mode: 0o644)
+        try KeyFile.write(certificate, to: folders.certificate, mode: 0o644)
+        for (from, to) in [(pendingKey, folders.key), (pendingHost, folders.hostFile)] {
+            guard unsafe rename(from, to) == 0 else { throw SystemError("rename", from) }
+        }
+        Folder.sync(of: folders.key)
+        guard SystemBus.isPresent && folders.root.isEmpty else { return false }
+        let bus = try SystemBus()
+        try bus.enable("covey-agent.service")
+        try bus.reload()
+        try bus.restart("covey-agent.service")
+        return true
+    }
+}

@@ -1,0 +1,55 @@
+// Who changed a key last, as far as the access log of this host's member has it. The server's own configuration says where that is.
+
+import Crypto
+import GRPC
+import Host
+import JSON
+import Linux
+import Operations
+import Planner
+import Systemd
+import Telemetry
+import YAML
+
+enum AccessQuestion: OrderedQuestion {
+    typealias Order = WhoChanged
+
+    static func facts(
+        _ order: WhoChanged, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        let settings = try await agent.host(as: caller) { keeper in keeper.folders.configuration(cluster) + "/server.yaml" }
+        return await onOwnThread { find(order, of: cluster, settings).json }
+    }
+
+    private static func find(_ order: WhoChanged, of cluster: String, _ settings: String) -> AccessFinding {
+        let place: String
+        do {
+            guard case .text(let text)? = try YAMLNode.parse(KeyFile.read(settings).bytes)?["access-log"]?.scalar else {
+                return AccessFinding()
+            }
+            place = text
+        } catch { return AccessFinding(trouble: "cannot read the server configuration: \(error)") }
+        let search = AccessSearch(revision: order.revision, key: order.key)
+        if place == AccessWriter.journal {
+            return AccessFinding(place: "the journal", line: search.journal(of: "covey-server@\(cluster).service"))
+        }
+        do throws(SystemError) {
+            let found = try search.run(in: place)
+            return AccessFinding(place: place, line: found.line, since: found.since)
+        } catch { return AccessFinding(trouble: "cannot read the access log: \(error)") }
+    }
+}
+
+extension AccessSearch {
+    /// Changes are found there by their revision; those of a key that is gone by going back from the last one.
+    fileprivate func journal(of unit: String) -> JSONValue? {
+        var found: JSONValue?
+        var matches = ["_SYSTEMD_UNIT=\(unit)", "SYSLOG_IDENTIFIER=\(AccessWriter.journalIdentifier)"]
+        if revision > 0 { matches.append("COVEY_CHANGED_REVISION=\(revision)") }
+        JournalReader.back(matches) { message in
+            found = match(Array(message.utf8))
+            return found == nil
+        }
+        return found
+    }
+}

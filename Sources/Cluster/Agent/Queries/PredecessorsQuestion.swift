@@ -1,0 +1,21 @@
+// Tells agents that were away which incarnations of the cluster have been replaced, according to this host's ledger.
+
+import AgentAPI
+import GRPC
+import Host
+import JSON
+import Operations
+import Planner
+
+enum PredecessorsQuestion: OrderedQuestion {
+    typealias Order = Predecessors
+    static let isForAgents = true
+
+    static func facts(
+        _ order: Predecessors, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        try await agent.host(as: caller) { keeper throws(GRPCStatus) in
+            .array(try keeper.ledger(cluster)?.replaced.map(\.json) ?? [])
+        }
+    }
+}

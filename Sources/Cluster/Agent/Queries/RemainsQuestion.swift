@@ -1,0 +1,20 @@
+// Returns what is left of this host's member: how far its log goes, and what it remembers of the other members. The server may be
+// running.
+
+import AgentAPI
+import GRPC
+import Host
+import JSON
+import Operations
+import Planner
+
+enum RemainsQuestion: OrderedQuestion {
+    typealias Order = MemberRemains
+
+    static func facts(
+        _ order: MemberRemains, of cluster: String, _ caller: AuditCaller, _ agent: AgentService
+    ) async throws(GRPCStatus) -> JSONValue {
+        let places = try await agent.host(as: caller) { keeper throws(GRPCStatus) in try DataPlaces(cluster, keeper) }
+        return try await onOwnThread { places.inspect() }.get().json
+    }
+}

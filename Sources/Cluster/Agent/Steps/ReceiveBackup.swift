@@ -1,0 +1,85 @@
+// Prepares this host to receive a backup in pieces. An interrupted transfer continues where it ended.
+
+import AgentAPI
+import CLinux
+import Crypto
+import GRPC
+import Glibc
+import Host
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+struct ReceiveBackupStep: OrderedStep, HostStep {
+    typealias Order = ReceiveBackup
+
+    private let order: Authorised<Ordered<ReceiveBackup>>
+    private let host: HostKeeper
+    private var received: UInt64 = 0
+
+    init(_ order: Authorised<Ordered<ReceiveBackup>>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
+
+    /// How many bytes are here.
+    var facts: JSONValue { .number(received) }
+
+    mutating func look() throws(GRPCStatus) -> String? {
+        let founding = order.wanted().founding
+        let places = try DataPlaces(order.cluster, host)
+        guard let backup = founding.backup else { throw GRPCStatus(.invalidArgument, "the request names no backup") }
+        guard places.isInPlace(founding) || places.isMade(founding) else { return nil }
+        received = backup.bytes
+        return "the backup has already been restored"
+    }
+
+    mutating func act() throws(GRPCStatus) -> String {
+        guard let backup = order.wanted().founding.backup else { return "" }
+        let places = try DataPlaces(order.cluster, host)
+        try host.makeDataFolder(places.data)
+        let file = places.received(backup.sha256)
+        received = try host.size(of: file) ?? 0
+        var room = statvfs()
+        if unsafe statvfs(places.data, &room) == 0 {
+            let free = UInt64(room.f_bavail) * UInt64(room.f_frsize)
+            // Space for the file, the store made from it, and a log.
+            let needed = 2 * backup.bytes + Self.logBytes - min(received, backup.bytes)
+            guard free >= needed else {
+                throw GRPCStatus(
+                    .failedPrecondition, "\(host.host.name): \(places.data) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed")
+            }
+        }
+        let descriptor = unsafe covey_open(file, O_WRONLY | O_CREAT, 0o600)
+        guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.host.name): \(SystemError("open", file))") }
+        close(descriptor)
+        try host.give(file)
+        return "\(received) of \(backup.bytes) bytes received"
+    }
+
+    private static let logBytes: UInt64 = 128 << 20
+}
+
+extension HostKeeper {
+    fileprivate func size(of file: String) throws(GRPCStatus) -> UInt64? {
+        var status = stat()
+        if unsafe stat(file, &status) == 0 { return UInt64(status.st_size) }
+        guard errno == ENOENT else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("stat", file))") }
+        return nil
+    }
+
+    /// Takes a piece of a backup and returns how much is here; nil when no backup with this digest is expected.
+    func takeBackup(_ piece: AgentPB.UploadArtifactRequest, _ cluster: String) throws(GRPCStatus) -> UInt64? {
+        guard piece.sha256.utf8.count == 64, Hexadecimal.decode(piece.sha256) != nil else { return nil }
+        let file = try DataPlaces(cluster, self).received(piece.sha256)
+        guard let size = try size(of: file) else { return nil }
+        // Lost pieces are sent again, starting at the present end.
+        guard piece.offset == size, !piece.data.isEmpty else { return size }
+        let descriptor = unsafe covey_open(file, O_WRONLY | O_APPEND, 0)
+        guard descriptor >= 0 else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("open", file))") }
+        defer { close(descriptor) }
+        let written = unsafe piece.data.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
+        guard written >= 0 else { throw GRPCStatus(.resourceExhausted, "\(host.name): \(SystemError("write", file))") }
+        return size + UInt64(written)
+    }
+}

@@ -1,0 +1,138 @@
+// `covey backup-worker CLUSTER`: the process that takes a cluster's backups on this host, as the same user as the server. It needs
+// the inventory in effect, the certificate for members that every host has, and the credentials of the targets. It exits when the
+// inventory changes, and the agent starts it again.
+
+import AgentAPI
+import Backup
+import BackupModel
+import CLI
+import Compatibility
+import CoveyClient
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Operations
+import Planner
+import Primitives
+import YAML
+
+package struct BackupWorker: Sendable {
+    package static let word = "backup-worker"
+
+    package let folders: AgentFolders
+    package let cluster: String
+
+    package init(folders: AgentFolders, cluster: String) {
+        self.folders = folders
+        self.cluster = cluster
+    }
+
+    /// `parent`: 0 when systemd ends this process.
+    package func run(parent: Int32) -> Int32 {
+        guard isPlainName(cluster) else {
+            Output.error("covey \(Self.word): missing cluster name\n")
+            return 2
+        }
+        if parent > 0 && !SupervisedProcess.endWithParent(parent, SIGTERM) { return 1 }
+        let signals = StopSignals()
+        signal(SIGPIPE, SIG_IGN)
+        let outcome = Outcome()
+        Task {
+            let code = await work()
+            outcome.code.withLock { $0 = code }
+            kill(getpid(), SIGTERM)
+        }
+        _ = signals.wait()
+        BackupWork.cleanUp(folders.backups(cluster))
+        return outcome.code.withLock { $0 }
+    }
+
+    private final class Outcome: Sendable { let code = Mutex<Int32>(0) }
+
+    /// Works until the inventory changes.
+    private func work() async -> Int32 {
+        let path = folders.inventory(cluster)
+        do {
+            let inventory = try InventoryFile.read(path).inventory
+            guard let order = inventory.backup else { return 0 }
+            let settings = try settings(inventory, order)
+            try KeyFile.makeFolder(settings.folder)
+            let began = text(path)
+            let task = Task { await take(settings) }
+            while text(path) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
+            task.cancel()
+            return 0
+        } catch {
+            tell("\(error)")
+            return 1
+        }
+    }
+
+    /// Members may not be running yet, or may not admit anybody.
+    private func take(_ settings: BackupWork.Settings) async {
+        var last = ""
+        while !Task.isCancelled {
+            do throws(ArchiveError) {
+                let work = try await BackupWork.start(settings) { tell($0) }
+                await work.run()
+            } catch {
+                if "\(error)" != last { tell("\(error)") }
+                last = "\(error)"
+            }
+            // Cancelled, the loop ends.
+            try? await Task.sleep(nanoseconds: 5_000_000_000)
+        }
+    }
+
+    private func tell(_ text: String) { Output.error("\(cluster): \(text)\n") }
+
+    private func text(_ path: String) -> [UInt8] {
+        // The file may be missing for a moment while it is being replaced; then it has changed.
+        (try? KeyFile.read(path).bytes) ?? []
+    }
+
+    private struct Unnamed: Error, CustomStringConvertible { var description: String }
+
+    private func settings(_ inventory: Inventory, _ order: BackupOrder) throws -> BackupWork.Settings {
+        let configuration = folders.configuration(cluster)
+        var host = String(decoding: text(folders.ownName(cluster)), as: UTF8.self)
+        // Agents of earlier releases leave no name. The member has the same one.
+        if host.isEmpty, case .text(let member)? = (try? YAMLNode.parse(text(configuration + "/server.yaml")))?["name"]?.scalar {
+            host = member
+        }
+        guard !host.isEmpty, let program = MemberProcess.installedProgram() else {
+            throw Unnamed(description: "\(folders.ownName(cluster)) does not contain this host's name; restart the agent")
+        }
+        var settings = BackupWork.Settings(
+            cluster: cluster, order: order, host: host, endpoints: inventory.voters.map(\.clientURL),
+            tls: Credentials(toMembersOf: inventory, in: configuration + "/client").tls,
+            folder: folders.backups(cluster), program: program, programVersion: ProgramVersion.covey,
+            inventoryDigest: inventory.digest.hex, inventoryGeneration: inventory.generation)
+        settings.login = try login()
+        settings.operatorFiles = { operatorFiles }
+        return settings
+    }
+
+    /// The current contents of the files.
+    private var operatorFiles: [BundledFile] {
+        let files = [(BundledFile.inventory, folders.inventory(cluster)), (BundledFile.ledger, folders.ledgerCopy(cluster))]
+        let authorities = AuthorityRole.allCases.map { ($0.bundle, folders.tls(cluster) + "/" + $0.bundle) }
+        let sealed = [(BundledFile.sealedAuthorities, folders.sealedAuthorities(cluster))]
+        return (files + authorities + sealed).compactMap { name, path in
+            let bytes = text(path)
+            return bytes.isEmpty ? nil : BundledFile(name, bytes)
+        }
+    }
+
+    /// Reads `USER:PASSWORD`, which is needed when the cluster has users.
+    private func login() throws -> ClientConfiguration.Credentials? {
+        let path = "\(folders.configurations)/backup/\(cluster).login"
+        guard KeyFile.exists(path) else { return nil }
+        let file = try KeyFile.read(path)
+        guard file.mode & 0o077 == 0 else { throw Unnamed(description: "\(path) is readable by other users; run: chmod 600 \(path)") }
+        let line = String(decoding: file.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
+        guard let colon = line.firstIndex(of: ":") else { throw Unnamed(description: "\(path): expected USER:PASSWORD") }
+        return .init(user: String(line[..<colon]), password: String(line[line.index(after: colon)...]))
+    }
+}

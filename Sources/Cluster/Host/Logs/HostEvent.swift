@@ -1,0 +1,171 @@
+// Every event that an agent reports about itself, its host and its members, to the journal and to whoever runs it by hand. This
+// file defines the id of each (`journalctl MESSAGE_ID=`, explained in `Units/catalog`), its level, its text and its fields.
+
+import Linux
+import Operations
+import Planner
+import Protobuf
+import Systemd
+
+package enum HostEvent {
+    /// The levels have the same numbers as in syslog.
+    enum Level: Int { case critical = 2, error, warning, notice, information }
+
+    case ready(address: String, supervisor: String)
+    case stepDone(AgentPB.StepHeader, _ step: String, evidence: String)
+    case stepFailed(AgentPB.StepHeader, _ step: String, reason: String)
+    /// A server was not started because it would have run on another member's data, or on none.
+    case startRefused(_ reason: String)
+    case recordsRecovered(in: String)
+    case health(before: String, now: String)
+    case unitsRead(by: String)
+    case leaderMoved(_ outcome: String, _ reason: String)
+
+    /// A member of an old incarnation was stopped.
+    case succeeded
+
+    case trouble(_ text: String)
+    case troubleIsOver(_ text: String)
+    case difference(_ text: String)
+    case differenceIsOver(_ text: String)
+
+    case fileRefused(_ line: String)
+    case fileNews(_ text: String, isFailure: Bool)
+    case fileNeedsOperator(_ text: String)
+
+    case certificatesAge(CertificateNews)
+    case certificatesRenewed(_ evidence: String)
+    case certificatesNotRenewed(_ reason: String)
+    case certificatesIssued(_ what: String)
+    case identityAge(CertificateNews)
+    case identityRenewed(serial: String)
+    case identityNotRenewed(_ reason: String)
+
+    /// `cluster`: empty when the event concerns none.
+    package func tell(on host: String, of cluster: String) {
+        let message = message(on: host, of: cluster)
+        if !message.line.isEmpty { Output.withoutJournal(message.line + "\n") }
+        JournalRecord.send(
+            message.text, id: message.id, priority: message.level.rawValue,
+            fields: [("COVEY_CLUSTER", cluster), ("COVEY_MEMBER", host)] + message.fields)
+    }
+
+    private struct Message {
+        var id: String
+        var level: Level
+        /// The text for a journal with messages of many hosts and clusters.
+        var text: String
+        /// The shorter text for hosts without a journal.
+        var line: String
+        var fields: [(name: String, value: String)] = []
+
+        init(_ id: String, _ level: Level, _ text: String, line: String = "", _ fields: [(name: String, value: String)] = []) {
+            (self.id, self.level, self.text, self.line, self.fields) = (id, level, text, line, fields)
+        }
+    }
+
+    private func message(on host: String, of cluster: String) -> Message {
+        func line(_ text: String) -> String { "\(UTCTime.clock(Clock.wall()))  \(cluster.isEmpty ? "" : cluster + "  ")\(text)" }
+        func here(_ id: String, _ level: Level, _ text: String) -> Message {
+            Message(id, level, "\(cluster) on \(host): \(text)", line: line(text))
+        }
+        func whole(_ id: String, _ level: Level, _ text: String) -> Message { Message(id, level, text, line: "covey agent: " + text) }
+        switch self {
+        case .ready(let address, let supervisor):
+            return Message(
+                MessageID.agentReady, .information, "agent of \(host) ready on \(address)",
+                line: "covey agent: \(host) listening on \(address), supervisor: \(supervisor)")
+        case .stepDone(let header, let step, let evidence): return Self.step(header, step, "done", evidence, line)
+        case .stepFailed(let header, let step, let reason): return Self.step(header, step, "failed", reason, line)
+        case .startRefused(let reason): return Message(MessageID.identityGuard, .critical, "server start refused: \(reason)")
+        case .recordsRecovered(let folder):
+            return whole(
+                MessageID.recordsRecovered, .warning,
+                "the membership ledger of \(cluster) was missing from \(folder); it was restored from the configuration on \(host)")
+        case .health(let before, let now):
+            return Message(MessageID.healthChanged, now == "healthy" ? .notice : .warning, "\(cluster) on \(host): \(before) -> \(now)")
+        case .unitsRead(let supervisor):
+            return whole(
+                MessageID.unitsRead, .notice,
+                "\(cluster): reloaded \(supervisor) because the unit files had changed on disk")
+        case .leaderMoved(let outcome, let reason):
+            return whole(MessageID.leaderMoved, .warning, "\(cluster) on \(host) \(outcome); \(reason)")
+        case .succeeded:
+            return whole(
+                MessageID.succeeded, .warning,
+                "\(cluster) was recreated while \(host) was offline; the local member belongs to the old cluster and was "
+                    + "stopped and masked. To rejoin: covey apply")
+        case .trouble(let text): return here(MessageID.hostTrouble, .error, text)
+        case .troubleIsOver(let text): return here(MessageID.hostTrouble, .notice, "resolved: " + text)
+        case .difference(let text): return here(MessageID.hostDiffers, .warning, text)
+        case .differenceIsOver(let text): return here(MessageID.hostDiffers, .notice, "resolved: " + text)
+        // The code that reads the file has already told people on the host.
+        case .fileRefused(let line): return Message(MessageID.inventoryFileRefused, .warning, line)
+        case .fileNews(let text, let isFailure): return Message(MessageID.convergenceNews, isFailure ? .warning : .notice, text)
+        case .fileNeedsOperator(let text): return Message(MessageID.convergenceNeedsOperator, .warning, text)
+        case .certificatesAge(let news):
+            let text = news.level == .good ? "certificates of \(cluster) are valid" : "\(cluster): \(news.text)"
+            return Message(MessageID.certificatesAge, Level(news.level), text, line: line(text))
+        case .certificatesRenewed(let evidence):
+            return Message(
+                MessageID.certificatesRenewed, .notice, "certificates of \(cluster) renewed: \(evidence)",
+                line: line("certificates renewed: \(evidence)"), [("COVEY_RESULT", "done")])
+        case .certificatesNotRenewed(let reason):
+            return Message(
+                MessageID.certificatesNotRenewed, .warning, "certificates of \(cluster) were not renewed: \(reason)",
+                line: line("certificates were not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
+        case .certificatesIssued(let what):
+            return Message(MessageID.certificatesIssued, .information, "issued certificates of \(host) for \(cluster): \(what)")
+        case .identityAge(let news):
+            let text = news.level == .good ? "the agent certificate is valid" : news.text
+            return Message(MessageID.identityAge, Level(news.level), text, line: line(text))
+        case .identityRenewed(let serial):
+            return Message(
+                MessageID.identityRenewed, .notice, "agent certificate of \(host) renewed: now serving serial \(serial)",
+                line: line("agent certificate renewed: now serving serial \(serial)"), [("COVEY_RESULT", "done")])
+        case .identityNotRenewed(let reason):
+            return Message(
+                MessageID.identityNotRenewed, .warning, "agent certificate of \(host) was not renewed: \(reason)",
+                line: line("agent certificate was not renewed: \(reason)"), [("COVEY_RESULT", "failed")])
+        }
+    }
+
+    private static func step(
+        _ header: AgentPB.StepHeader, _ name: String, _ result: String, _ evidence: String, _ line: (String) -> String
+    ) -> Message {
+        let text = "op \(header.operation) \(name): \(result)\(evidence.isEmpty ? "" : ", \(evidence)")"
+        let isDone = result == "done"
+        return Message(
+            isDone ? MessageID.stepDone : MessageID.stepFailed, isDone ? .information : .warning, text, line: line(text),
+            [("COVEY_OP", header.operation), ("COVEY_STEP", name), ("COVEY_RESULT", result), ("COVEY_EPOCH", String(header.epoch))])
+    }
+}
+
+extension HostEvent.Level {
+    fileprivate init(_ level: CertificateNews.Level) { self = level == .fail ? .error : level == .warn ? .warning : .notice }
+}
+
+/// The permanent ids of the events, for `journalctl MESSAGE_ID=` and the catalog.
+enum MessageID {
+    static let stepDone = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a10"
+    static let stepFailed = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a11"
+    static let recordsRecovered = "c2f1a9d47be04b6e8a35d90e6f7b1c48"
+    static let identityGuard = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a12"
+    static let agentReady = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a13"
+    static let healthChanged = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a14"
+    static let unitsRead = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a15"
+    static let leaderMoved = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a16"
+    static let hostTrouble = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a17"
+    static let succeeded = "6f0c2f4f1d5b4f0e9a7c3b8d2e1f4a61"
+    static let hostDiffers = "7d3c0b5a2f8e4c0f9a5d1e6b4c2f7a18"
+    static let inventoryFileRefused = "5e1d70c94b3a4d1f8c26a0f7e9b31c01"
+    static let convergenceNews = "5e1d70c94b3a4d1f8c26a0f7e9b31c02"
+    static let convergenceNeedsOperator = "5e1d70c94b3a4d1f8c26a0f7e9b31c03"
+    static let certificatesAge = "b1f4d6a07c3e4f52a9c81e0d35f7a201"
+    static let certificatesRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a202"
+    static let certificatesNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a203"
+    static let certificatesIssued = "b1f4d6a07c3e4f52a9c81e0d35f7a204"
+    static let identityAge = "b1f4d6a07c3e4f52a9c81e0d35f7a205"
+    static let identityRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a206"
+    static let identityNotRenewed = "b1f4d6a07c3e4f52a9c81e0d35f7a207"
+}

@@ -1,0 +1,303 @@
+// The programs on a host. Each has its own folder, which never changes once it is there:
+//
+//     /var/lib/covey/versions/0.5.0-9b1f0c2a77de/   covey (or etcd), manifest, manifest.sig, origin
+//     /var/lib/covey/versions/.incoming-SHA256/     what is on its way; becomes a slot by one rename, or is thrown away
+//
+// A slot is either complete or absent. Its content is on the disk before it is renamed, and the rename is on the disk before the
+// slot is used.
+
+import CLI
+import CLinux
+import Crypto
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+
+package struct Slot: Sendable, Equatable {
+    package var name: String
+    package var manifest: ArtifactManifest
+    /// The name of the key that signed the program; empty when nobody signed it.
+    package var signer: String
+    /// `package` or `upload`.
+    package var origin: String
+    /// Seconds since 1970.
+    var installed: Int64
+    /// Why the slot cannot be used; empty when it can.
+    package var problem = ""
+}
+
+package struct SlotStore: Sendable {
+    let folder: String
+
+    /// Slots kept beside those in use.
+    static let keptMax = 3
+    /// How long an unfinished upload is kept, in seconds.
+    static let incomingAgeMax: Int64 = 86_400
+
+    let trial: ProgramTrial
+
+    init(_ folder: String, _ trial: ProgramTrial = .child) {
+        self.folder = folder
+        self.trial = trial
+    }
+
+    package func path(_ slot: Slot) -> String { "\(folder)/\(slot.name)/\(slot.manifest.engine)" }
+
+    private func incoming(_ sha256: String) -> String { "\(folder)/.incoming-\(sha256)" }
+
+    // MARK: Looking
+
+    /// The newest first.
+    package func all() -> [Slot] {
+        Folder.names(in: folder).filter { !$0.hasPrefix(".") }.compactMap { slot($0) }.sorted {
+            ($1.installed, $1.name) < ($0.installed, $0.name)
+        }
+    }
+
+    /// Nil when there is no such slot. Only sizes are compared here; `check` compares the contents.
+    package func slot(_ name: String) -> Slot? {
+        guard !name.isEmpty, !name.hasPrefix("."), !name.contains("/"),
+            let bytes = try? KeyFile.read("\(folder)/\(name)/manifest").bytes, let manifest = ArtifactManifest(bytes)
+        else { return nil }
+        // This file was written before the slot got its name.
+        let json = (try? KeyFile.read("\(folder)/\(name)/origin").bytes).flatMap { try? JSONValue(parsing: $0) }
+        var slot = Slot(
+            name: name, manifest: manifest, signer: json?["signer"]?.string ?? "", origin: json?["origin"]?.string ?? "",
+            installed: json?["installed"]?.int64 ?? 0)
+        var status = stat()
+        if unsafe stat(path(slot), &status) != 0 {
+            slot.problem = "its binary is missing"
+        } else if UInt64(status.st_size) != manifest.size {
+            slot.problem = "its binary has \(status.st_size) bytes instead of \(manifest.size)"
+        }
+        return slot
+    }
+
+    package func slot(sha256: String) -> Slot? { all().first { $0.manifest.sha256 == sha256 } }
+
+    /// Reads the whole program, because before a start nothing is taken on trust.
+    package func check(_ slot: Slot) throws(SlotFailure) {
+        guard slot.problem.isEmpty else { throw SlotFailure("release \(slot.name): \(slot.problem)") }
+        let facts: FileDigest.Facts
+        do throws(PKIError) { facts = try FileDigest.of(path(slot)) } catch { throw SlotFailure("release \(slot.name): \(error)") }
+        guard facts.sha256 == slot.manifest.sha256 else {
+            throw SlotFailure(
+                "release \(slot.name) was modified: its binary has SHA-256 \(facts.sha256.prefix(12)), but its manifest "
+                    + "specifies \(slot.manifest.sha256.prefix(12)). It will not be used; investigate who changed it")
+        }
+    }
+
+    // MARK: From elsewhere
+
+    /// How much of it is here.
+    package func begin(_ manifest: ArtifactManifest, _ signature: [UInt8]) throws(SlotFailure) -> UInt64 {
+        let place = incoming(manifest.sha256)
+        try write { () throws(PKIError) in
+            try KeyFile.makeFolder(folder, mode: 0o755)
+            try KeyFile.makeFolder(place, mode: 0o755)
+            try KeyFile.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
+            unsafe unlink(place + "/manifest.sig")
+            if !signature.isEmpty {
+                try KeyFile.write(Array(SignatureFile.text(signature).utf8), to: place + "/manifest.sig", mode: 0o444)
+            }
+        }
+        // An agent may have ended after the slot got its name.
+        if !KeyFile.exists(place + "/program") { unsafe rename("\(place)/\(manifest.engine)", place + "/program") }
+        var room = statvfs()
+        let received = size(place + "/program")
+        if unsafe statvfs(place, &room) == 0 {
+            let free = UInt64(room.f_bavail) * UInt64(room.f_frsize)
+            let needed = manifest.size - min(manifest.size, received) + Self.spareBytes
+            guard free >= needed else { throw SlotFailure("\(folder) has \(free >> 20) MiB free, \(needed >> 20) MiB are needed") }
+        }
+        return received
+    }
+
+    /// Programs may not fill the disk completely.
+    private static let spareBytes: UInt64 = 64 << 20
+
+    /// Returns how much is here afterwards. Pieces that do not continue it are dropped, and the sender continues from there.
+    package func append(_ sha256: String, at offset: UInt64, _ bytes: [UInt8]) throws(SlotFailure) -> UInt64 {
+        let place = incoming(sha256)
+        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
+            let manifest = (try? KeyFile.read(place + "/manifest").bytes).flatMap({ ArtifactManifest($0) })
+        else { throw SlotFailure("no upload of a binary with SHA-256 \(sha256.prefix(12)) was started") }
+        let path = place + "/program"
+        let there = size(path)
+        guard offset == there else { return there }
+        guard there + UInt64(bytes.count) <= manifest.size else {
+            throw SlotFailure("the upload exceeds the \(manifest.size) bytes specified in the manifest")
+        }
+        let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
+        guard descriptor >= 0 else { throw SlotFailure("\(SystemError("open", path))") }
+        defer { close(descriptor) }
+        var done = 0
+        while done < bytes.count {
+            let written = unsafe bytes.withUnsafeBytes { unsafe Glibc.write(descriptor, $0.baseAddress! + done, $0.count - done) }
+            if written < 0 && errno == EINTR { continue }
+            guard written > 0 else { throw SlotFailure("\(SystemError("write", path))") }
+            done += written
+        }
+        return there + UInt64(bytes.count)
+    }
+
+    /// Turns the received data into a slot if it matches its manifest. `reach`: the place where a drill may end the process.
+    func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(SlotFailure) -> Slot {
+        if let there = slot(sha256: sha256) { return there }
+        let folder = incoming(sha256)
+        guard let manifest = (try? KeyFile.read(folder + "/manifest").bytes).flatMap({ ArtifactManifest($0) }),
+            manifest.sha256 == sha256
+        else { throw SlotFailure("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
+        let path = folder + "/program"
+        let facts: FileDigest.Facts
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw SlotFailure("\(error)") }
+        guard facts.size == manifest.size, facts.sha256 == sha256 else {
+            // The upload starts again, because no byte of it can be trusted.
+            if facts.size >= manifest.size { unsafe unlink(path) }
+            throw SlotFailure(
+                "the uploaded binary has \(facts.size) bytes and SHA-256 \(facts.sha256.prefix(12)); the manifest specifies "
+                    + "\(manifest.size) bytes and \(sha256.prefix(12))")
+        }
+        reach("slot/checked")
+        guard unsafe chmod(path, 0o755) == 0 else { throw SlotFailure("\(SystemError("chmod", path))") }
+        let said = ProgramFacts.of(path, trial)
+        guard said?.version == manifest.version, said?.engine == manifest.engine else {
+            throw SlotFailure(
+                "the binary does not run on this host, or does not match its manifest (\(manifest.engine) "
+                    + "\(manifest.version)): it reports "
+                    + (said.map { "\($0.engine) \($0.version)" } ?? "nothing"))
+        }
+        guard unsafe rename(path, "\(folder)/\(manifest.engine)") == 0 else {
+            throw SlotFailure("\(SystemError("rename", path))")
+        }
+        return try place(folder, manifest, signer: signer, origin: "upload", now: now, reach: reach)
+    }
+
+    /// Installs the host's own package. Programs installed by root need no other proof. The file is linked where the file system
+    /// allows it (packages replace files instead of writing into them), and copied elsewhere.
+    func install(package path: String, now: Int64, reach: (String) -> Void) throws(SlotFailure) -> Slot {
+        let facts: FileDigest.Facts
+        do throws(PKIError) { facts = try FileDigest.of(path) } catch { throw SlotFailure("\(error)") }
+        if let there = slot(sha256: facts.sha256) { return there }
+        guard let said = ProgramFacts.of(path, trial) else { throw SlotFailure("\(path) does not report its version (--version)") }
+        let manifest = ArtifactManifest(
+            engine: said.engine, version: said.version, platform: ProgramFacts.platform, size: facts.size, sha256: facts.sha256)
+        let place = incoming(facts.sha256)
+        try write { () throws(PKIError) in
+            try KeyFile.makeFolder(folder, mode: 0o755)
+            try KeyFile.makeFolder(place, mode: 0o755)
+            try KeyFile.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
+            unsafe unlink(place + "/manifest.sig")
+        }
+        let target = "\(place)/\(manifest.engine)"
+        unsafe unlink(target)
+        if unsafe link(path, target) != 0 { try copy(path, target) }
+        reach("slot/checked")
+        return try self.place(place, manifest, signer: "package", origin: "package", now: now, reach: reach)
+    }
+
+    private func copy(_ from: String, _ to: String) throws(SlotFailure) {
+        let source = unsafe covey_open(from, O_RDONLY, 0)
+        guard source >= 0 else { throw SlotFailure("\(SystemError("open", from))") }
+        defer { close(source) }
+        do throws(SystemError) {
+            var file = try NewFile(to, temporaryPath: to + ".new", mode: 0o755)
+            var buffer = [UInt8](repeating: 0, count: 1 << 20)
+            while true {
+                let count = unsafe Glibc.read(source, &buffer, buffer.count)
+                if count < 0 && errno == EINTR { continue }
+                guard count >= 0 else { throw SystemError("read", from) }
+                if count == 0 { break }
+                try file.append(Array(buffer[..<count]))
+            }
+            try file.finish()
+        } catch { throw SlotFailure("\(error)") }
+    }
+
+    /// Everything in the folder must be on the disk before the folder gets its final name.
+    private func place(
+        _ place: String, _ manifest: ArtifactManifest, signer: String, origin: String, now: Int64, reach: (String) -> Void
+    ) throws(SlotFailure) -> Slot {
+        let json = JSONValue.object([
+            .init("signer", .string(signer)), .init("origin", .string(origin)), .init("installed", .number(now)),
+        ])
+        try write { () throws(PKIError) in try KeyFile.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
+        let program = "\(place)/\(manifest.engine)"
+        let descriptor = unsafe covey_open(program, O_RDONLY, 0)
+        guard descriptor >= 0 else { throw SlotFailure("\(SystemError("open", program))") }
+        defer { close(descriptor) }
+        guard fsync(descriptor) == 0 else { throw SlotFailure("\(SystemError("fsync", program))") }
+        Folder.sync(of: program)
+        reach("slot/written")
+        let name = "\(folder)/\(manifest.slot)"
+        guard unsafe rename(place, name) == 0 else { throw SlotFailure("\(SystemError("rename", place))") }
+        Folder.sync(of: name)
+        reach("slot/placed")
+        guard let slot = slot(manifest.slot) else { throw SlotFailure("\(name) cannot be read") }
+        return slot
+    }
+
+    // MARK: Cleaning
+
+    /// Removes unused slots beyond the newest few, and unfinished uploads.
+    @discardableResult
+    package func clean(inUse: Set<String>, now: Int64) -> [String] {
+        let old = all().filter { !inUse.contains($0.name) }.dropFirst(Self.keptMax).map(\.name)
+        var removed: [String] = []
+        for name in old {
+            // The folder is renamed first, so that it is no longer a slot, and then deleted.
+            let aside = "\(folder)/.removed-\(name)"
+            guard unsafe rename("\(folder)/\(name)", aside) == 0 else { continue }
+            removed.append(name)
+        }
+        for name in Folder.names(in: folder) {
+            var status = stat()
+            let path = "\(folder)/\(name)"
+            var isLeft = false
+            if name.hasPrefix(".incoming-"), unsafe stat(path, &status) == 0 {
+                isLeft = now - Int64(status.st_mtim.tv_sec) > Self.incomingAgeMax
+            }
+            guard name.hasPrefix(".removed-") || isLeft else { continue }
+            for file in Folder.names(in: path) { unsafe unlink("\(path)/\(file)") }
+            unsafe rmdir(path)
+        }
+        return removed
+    }
+
+    // MARK: Helpers
+
+    private func size(_ path: String) -> UInt64 {
+        var status = stat()
+        return unsafe stat(path, &status) == 0 ? UInt64(status.st_size) : 0
+    }
+
+    private func write(_ body: () throws(PKIError) -> Void) throws(SlotFailure) {
+        do throws(PKIError) { try body() } catch { throw SlotFailure("\(error)") }
+    }
+}
+
+/// Remembers the digest of a file that rarely changes but is often asked for.
+package struct RememberedDigest {
+    private var key: [Int64] = []
+    private var sha256 = ""
+
+    /// Empty when there is no such file.
+    package mutating func of(_ path: String) -> String {
+        var status = stat()
+        guard unsafe stat(path, &status) == 0 else { return "" }
+        let now = [
+            Int64(status.st_dev), Int64(status.st_ino), Int64(status.st_size), Int64(status.st_mtim.tv_sec),
+            Int64(status.st_mtim.tv_nsec), Int64(status.st_ctim.tv_sec), Int64(status.st_ctim.tv_nsec),
+        ].map { Int64(truncatingIfNeeded: $0) }
+        if now != key || sha256.isEmpty {
+            // An empty digest means that it is unknown.
+            sha256 = (try? FileDigest.of(path).sha256) ?? ""
+            key = now
+        }
+        return sha256
+    }
+}

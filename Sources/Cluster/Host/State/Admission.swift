@@ -1,0 +1,39 @@
+// While a cluster is being created, its client ports admit only whoever creates it. Data written earlier by a quick client would be
+// lost if the bootstrap were given up.
+//
+// This works only with the bundled server; upstream's would need a restart to admit others. It is also off where client
+// certificates are made elsewhere, because nobody here knows the name in the operator's certificate, and where there are none.
+
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import Linux
+import Planner
+
+package struct Admission: ClusterPart {
+    let hosted: HostedCluster
+
+    /// The common names in the operator's client certificate, and in those with which agents look at their members.
+    static let makers = ["root", "covey-health"]
+
+    /// The file with the admitted clients, for a server that creates a cluster; nil: all are admitted.
+    func file(_ inventory: Inventory, _ file: (String) -> String) -> String? {
+        inventory.engine.program == nil && inventory.clientCA.leaves == nil && !inventory.clientCA.isNone ? file(inventory.name) : nil
+    }
+
+    /// Called before the server is told to read the file.
+    package func close(_ inventory: Inventory) throws(GRPCStatus) {
+        guard let path = file(inventory, folders.admission) else { return }
+        try perform { () throws(PKIError) in
+            try KeyFile.write(Array((Self.makers.joined(separator: "\n") + "\n").utf8), to: path, mode: 0o644)
+        }
+    }
+
+    /// Called when the ledger says that the cluster exists, and at each look, in case the agent was killed before it got here.
+    package func open(_ ledger: Ledger?) {
+        guard ledger?.state == .active, ledger?.isClosed == false, KeyFile.exists(folders.admission(cluster)) else { return }
+        unsafe unlink(folders.admission(cluster))
+        Folder.sync(of: folders.admission(cluster))
+    }
+}

@@ -1,0 +1,194 @@
+// Decides who may change a cluster on this host: only the operation that has claimed it with the highest epoch so far. Steps of
+// other operations and of lower epochs are refused from then on, even after a restart.
+//
+// The agent of another host may do little, and this host enforces it. The operation must match this host's own inventory file at
+// every step, and that agent must have claimed the cluster itself. It may do nothing that removes a member or destroys data.
+
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import Operations
+import Planner
+import Protobuf
+
+package struct Claims: ClusterPart {
+    package let hosted: HostedCluster
+
+    /// The inventory file on this host, if it is about this cluster.
+    func placed() -> HostInventory.Content? {
+        guard let content = keeper.hostInventory?.content, content.inventory.name == cluster else { return nil }
+        return content
+    }
+
+    func fileState() -> AgentPB.FileState? {
+        guard let file = keeper.hostInventory else { return nil }
+        var state = AgentPB.FileState(
+            path: file.path, news: keeper.convergence.news, needsOperator: keeper.convergence.needsOperator,
+            isConducting: keeper.convergence.isConducting, isSettled: keeper.convergence.isSettled)
+        switch file.state {
+        case .none: return nil
+        case .broken(let lines): state.problem = lines.joined(separator: "; ")
+        case .good(let content):
+            if content.inventory.name == cluster {
+                state.digest = content.digest
+                state.generation = content.generation
+            } else {
+                state.problem = "the file is for cluster \(content.inventory.name)"
+            }
+        }
+        return state
+    }
+
+    /// The inventory file that both hosts must have. It is read now, not when the operation began.
+    private func agreed(_ caller: String, _ text: String) throws(GRPCStatus) -> HostInventory.Content {
+        _ = keeper.hostInventory?.look()
+        guard let content = placed() else { throw keeper.denied("this host has no usable inventory file for cluster \(cluster)") }
+        let hosts = content.inventory.hosts
+        guard hosts.contains(where: { Converging.name($0.name) == caller }), hosts.contains(where: { $0.name == host.name }) else {
+            throw keeper.denied("the inventory file does not list both \(caller) and this host")
+        }
+        guard content.isSame(as: text) else { throw keeper.denied("this host's inventory file differs from the operation's inventory") }
+        return content
+    }
+
+    /// For steps: checks that the operation is the caller's own, and still matches the file on this host.
+    package func conducted(_ caller: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> HostInventory.Content {
+        try fenced(header)
+        let operation = hosted.records.lastOperation()
+        do throws(GRPCStatus) {
+            guard let operation, operation.isAgents, operation.owner == caller else {
+                throw keeper.denied("\(caller) may not run steps of an operation that it does not own")
+            }
+            return try agreed(caller, operation.inventory)
+        } catch {
+            try hosted.audit.add(step: header.step, phase: "refused", error.message, operation)
+            throw error
+        }
+    }
+
+    func claim(_ request: AgentPB.ClaimRequest, by caller: String) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+        if HostKeeper.isOperator(caller) { return try claim(request) }
+        guard let wanted = request.operation, wanted.kind == Converging.kind, wanted.owner == caller, wanted.arguments.isEmpty
+        else { throw keeper.denied("\(caller) may lock a cluster only to reconcile it, and may not override safety checks") }
+        _ = try agreed(caller, wanted.inventory)
+        if let held = hosted.records.lastOperation(), held.state == "open" {
+            guard held.isAgents else {
+                return AgentPB.ClaimResponse(
+                    epoch: held.epoch, heldBy: held,
+                    refusal: "cluster is locked by operation \(held.id) (\(held.kind)) of \(held.owner)")
+            }
+            if request.takeOver && held.id != wanted.id && held.epoch < wanted.epoch {
+                // This host was away when the agents started a new operation. The procedure looks before each step, so nothing is
+                // lost.
+                var ended = held
+                ended.state = "failed"
+                ended.outcome = "superseded by \(wanted.id)"
+                try hosted.records.save(ended)
+            }
+        }
+        return try claim(request)
+    }
+
+    private func claim(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+        let answer = try decide(request)
+        if !answer.isGranted {
+            try hosted.audit.add(step: "claim", phase: "refused", answer.refusal, request.operation)
+        }
+        return answer
+    }
+
+    private func decide(_ request: AgentPB.ClaimRequest) throws(GRPCStatus) -> AgentPB.ClaimResponse {
+        guard var wanted = request.operation, !wanted.id.isEmpty, wanted.epoch > 0 else {
+            throw GRPCStatus(.invalidArgument, "a lock request needs an operation ID and an epoch")
+        }
+        var held = hosted.records.lastOperation()
+        // The time of the last step here tells a caller who is refused whether somebody is at work.
+        if let open = held, open.state == "open" { held?.changed = max(open.changed, hosted.records.lastStep()) }
+        var answer = AgentPB.ClaimResponse(epoch: held?.epoch ?? 0)
+        if let held, held.epoch >= wanted.epoch {
+            answer.refusal = "another operation has locked the cluster first (\(host.name) is at epoch \(held.epoch))"
+            answer.heldBy = held
+            return answer
+        }
+        if let held, held.state == "open", held.id != wanted.id || !request.takeOver {
+            answer.refusal = "cluster is locked by operation \(held.id) (\(held.kind)) of \(held.owner)"
+            answer.heldBy = held
+            return answer
+        }
+        if KeyFile.exists(folders.records(cluster) + "/paused") && !["pause", "resume"].contains(wanted.kind) {
+            answer.refusal = "\(cluster) is paused: \(RecordFile.text(folders.records(cluster) + "/paused"))"
+            return answer
+        }
+        wanted.state = "open"
+        wanted.changed = now
+        try perform { () throws(PKIError) in try KeyFile.makeFolder(folders.records(cluster)) }
+        try hosted.audit.add(step: "claim", phase: "intent", wanted.kind, wanted)
+        try hosted.records.save(wanted)
+        try hosted.records.note(
+            .init(
+                operation: wanted.id, epoch: wanted.epoch, step: "claim", phase: .done,
+                // Waived gates are part of the record.
+                evidence: ([wanted.kind] + Overrides(recorded: wanted.arguments).arguments).joined(separator: " ")))
+        answer.isGranted = true
+        answer.epoch = wanted.epoch
+        return answer
+    }
+
+    func release(
+        _ request: AgentPB.ReleaseRequest, _ header: AgentPB.StepHeader, by caller: String
+    ) throws(GRPCStatus) -> AgentPB.StepResponse {
+        try fenced(header)
+        guard var operation = hosted.records.lastOperation() else { return AgentPB.StepResponse() }
+        guard HostKeeper.isOperator(caller) || operation.isAgents && operation.owner == caller else {
+            throw keeper.denied("\(caller) may only end its own operations")
+        }
+        guard request.state == "done" || request.state == "aborted" || request.state == "failed" else {
+            throw GRPCStatus(.invalidArgument, "the final state of an operation must be done, aborted or failed")
+        }
+        operation.state = request.state
+        operation.outcome = request.outcome
+        operation.isGivenUp = request.isGivenUp
+        operation.changed = now
+        try hosted.audit.add(step: "release", phase: "intent", request.state, operation)
+        try hosted.records.save(operation)
+        try hosted.records.note(
+            .init(
+                operation: operation.id, epoch: operation.epoch, step: "release", phase: .done, evidence: request.state)
+        )
+        return AgentPB.StepResponse(isChanged: true, evidence: request.state)
+    }
+
+    /// Refuses a step whose operation does not hold the cluster.
+    package func fenced(_ header: AgentPB.StepHeader) throws(GRPCStatus) {
+        guard let operation = hosted.records.lastOperation() else {
+            throw GRPCStatus(.failedPrecondition, "no operation has locked cluster \(cluster) on \(host.name)")
+        }
+        guard header.epoch == operation.epoch, header.operation == operation.id else {
+            throw GRPCStatus(
+                .aborted,
+                "epoch \(header.epoch) is no longer valid: operation \(operation.id) of \(operation.owner) has locked the "
+                    + "cluster on \(host.name) with epoch \(operation.epoch)"
+            )
+        }
+        guard operation.state == "open" else {
+            throw GRPCStatus(.aborted, "operation \(operation.id) has ended: \(operation.state)")
+        }
+    }
+
+    /// Like `fenced`, but also records a refusal.
+    package func admit(_ header: AgentPB.StepHeader, _ name: String) throws(GRPCStatus) {
+        do throws(GRPCStatus) { try fenced(header) } catch {
+            try hosted.audit.add(step: name, phase: "refused", "\(header.operation): \(error.message)")
+            throw error
+        }
+    }
+
+    /// The inventory with which the operation began.
+    package func declared(_ header: AgentPB.StepHeader) throws(GRPCStatus) -> Inventory {
+        let text = hosted.records.lastOperation()?.inventory ?? ""
+        do throws(InventoryFile.Failure) { return try InventoryFile.parse(Array(text.utf8), "inventory").inventory } catch {
+            throw GRPCStatus(.failedPrecondition, "operation \(header.operation) has no inventory: \(error)")
+        }
+    }
+}

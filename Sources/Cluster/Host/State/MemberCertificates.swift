@@ -1,0 +1,355 @@
+// The certificates of this host's member, and how new ones replace them: a new folder, one renamed link, a proof that the ports
+// show them, and a way back. Keys are made here and never leave the host.
+
+import Certificates
+import Crypto
+import GRPC
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Planner
+import Primitives
+import Protobuf
+
+/// One certificate on the disk.
+package struct LeafState: Sendable {
+    package var kind: LeafKind
+    var certificate: Certificate?
+    /// Why the certificate cannot be used; nil when it can.
+    package var problem: String?
+    package var age: RenewalRules.Age
+    /// Seconds since 1970.
+    var due: Int64
+    var begins: Int64
+    /// The agents that can issue a new one.
+    package var holders: [String]
+    /// The folder into which others put the certificate; nil when the cluster issues it.
+    var folder: String?
+    /// There is a new, valid certificate besides the one in use.
+    var hasArrived = false
+    /// Why the new certificate cannot be used.
+    var refusal: String?
+}
+
+/// A renewal of the member's certificates that is about to begin.
+package struct RenewalOrder: Sendable {
+    package var cluster: String
+    package var kinds: [LeafKind]
+    /// In the order they are asked.
+    package var holders: [Inventory.Host]
+    package var inventory: Inventory
+    /// Seconds until another attempt, when this one fails.
+    package var retrySeconds: Int64
+
+    package init(cluster: String, kinds: [LeafKind], holders: [Inventory.Host], inventory: Inventory, retrySeconds: Int64) {
+        self.cluster = cluster
+        self.kinds = kinds
+        self.holders = holders
+        self.inventory = inventory
+        self.retrySeconds = retrySeconds
+    }
+}
+
+/// Recorded before the switch, so that after a crash the proof can be made up for.
+package struct LeafProof: Sendable, Equatable {
+    package var cluster: String
+    /// The names of the folders; the old one is empty when there was none.
+    var old: String
+    var new: String
+    /// The serial numbers that the ports must show, by kind.
+    package var serials: [String: String]
+
+    init(cluster: String, old: String, new: String, serials: [String: String]) {
+        self.cluster = cluster
+        self.old = old
+        self.new = new
+        self.serials = serials
+    }
+
+    init?(_ json: JSONValue) {
+        guard let cluster = json["cluster"]?.string, let old = json["old"]?.string, let new = json["new"]?.string,
+            let serials = json["serials"]?.members
+        else { return nil }
+        self.init(cluster: cluster, old: old, new: new, serials: [:])
+        for serial in serials { self.serials[serial.name] = serial.value.string }
+    }
+
+    var json: JSONValue {
+        .object([
+            .init("cluster", .string(cluster)), .init("old", .string(old)), .init("new", .string(new)),
+            .init("serials", .object(serials.sorted { $0.key < $1.key }.map { .init($0.key, .string($0.value)) })),
+        ])
+    }
+}
+
+package struct MemberCertificates: ClusterPart {
+    let hosted: HostedCluster
+
+    package func leaves(_ inventory: Inventory) -> [LeafState] {
+        guard let me = inventory.hosts.first(where: { $0.name == host.name }) else { return [] }
+        let rules = RenewalRules(inventory, host.name)
+        let folder = folders.tls(cluster)
+        let revoked = Set(hosted.revocations.all().map(\.serial))
+        var all = LeafKind.inUse(inventory).map { kind in
+            // A certificate that cannot be read counts as missing; `problem` says so.
+            let chain = (try? Certificate.load("\(folder)/\(kind.rawValue).crt")) ?? []
+            let trusted = (try? Certificate.load("\(folder)/\(kind.authority.bundle)")) ?? []
+            let key = try? PrivateKey.load("\(folder)/\(kind.rawValue).key")
+            var problem = kind.problem(chain, key, trusted: trusted, me, inventory, now: now)
+            if problem == nil && key == nil { problem = "has no private key on this host" }
+            if problem == nil, let leaf = chain.first, revoked.contains(Hexadecimal.encode(leaf.serial)) { problem = "was revoked" }
+            let (first, last) = (chain.first?.notBefore ?? 0, chain.first?.notAfter ?? 0)
+            return LeafState(
+                kind: kind, certificate: chain.first, problem: problem, age: rules.age(first, last, now: now),
+                due: rules.due(first, last), begins: rules.begins(first, last, serial: chain.first?.serial ?? []),
+                holders: kind.authority.settings(inventory).holders)
+        }
+        for index in all.indices {
+            let kind = all[index].kind
+            guard let outside = GivenLeaf.folder(kind, inventory) else { continue }
+            all[index].folder = outside
+            do throws(GivenLeaf.Refusal) {
+                let given = try GivenLeaf(kind, me, inventory, root: folders.root, now: now)
+                all[index].hasArrived = given.isOther(kind, than: folder)
+            } catch { all[index].refusal = error.description }
+        }
+        // They share a bundle, so either all of them are replaced or none.
+        for role in AuthorityRole.allCases where all.contains(where: { $0.kind.authority == role && $0.refusal != nil }) {
+            for index in all.indices where all[index].kind.authority == role { all[index].hasArrived = false }
+        }
+        return all
+    }
+
+    /// Copies certificates that others have put on this host. Problems are reported before anything is changed.
+    package func takeGiven(
+        _ kinds: [LeafKind], _ inventory: Inventory, into next: String
+    ) throws(GRPCStatus) {
+        guard let me = inventory.hosts.first(where: { $0.name == host.name }) else {
+            throw GRPCStatus(.failedPrecondition, "\(host.name) is not in the inventory")
+        }
+        for kind in kinds where GivenLeaf.folder(kind, inventory) != nil {
+            try perform { () throws(GivenLeaf.Refusal) in
+                let given = try GivenLeaf(kind, me, inventory, root: folders.root, now: now)
+                do throws(PKIError) { try given.write(kind, to: next) } catch { throw GivenLeaf.Refusal(description: "\(error)") }
+            }
+        }
+    }
+
+    /// Only members have certificates. Other hosts may have old ones, which nobody renews.
+    private func memberInventory() -> Inventory? {
+        // Whoever orders a step is told that the ledger cannot be read.
+        guard let ledger = try? hosted.records.ledger(), ledger.state == .active,
+            ledger.members.contains(where: { $0.name == host.name })
+        else { return nil }
+        return hosted.inventory
+    }
+
+    /// For the status line. The journal is told when it gets better or worse.
+    package func news() -> CertificateNews? {
+        guard let inventory = memberInventory() else { return nil }
+        let leaves = leaves(inventory)
+        let ages = leaves.compactMap { leaf in
+            leaf.certificate.map { (name: leaf.kind.rawValue, age: leaf.age, left: $0.secondsLeft(now: now)) }
+        }
+        let state = hosted.renewal
+        var news = CertificateNews(
+            ages, renewsItself: leaves.allSatisfy { !$0.holders.isEmpty }, failure: state.failure, host.name,
+            given: Dictionary(uniqueKeysWithValues: leaves.compactMap { leaf in leaf.folder.map { (leaf.kind.rawValue, $0) } }))
+        if news.level == .good, let refusal = leaves.compactMap(\.refusal).first {
+            (news.level, news.text) = (.warn, "externally issued certificates were rejected: \(refusal)")
+        }
+        if news.level != state.told {
+            hosted.renewal.told = news.level
+            tell(.certificatesAge(news))
+        }
+        return news
+    }
+
+    func describe(_ seen: inout AgentPB.ObserveResponse) {
+        guard let inventory = memberInventory() else { return }
+        let leaves = leaves(inventory)
+        if leaves.isEmpty { return }
+        let failure = leaves.compactMap(\.refusal).first ?? hosted.renewal.failure
+        seen.renewal = failure.map { "failed: \($0)" } ?? plan(leaves)
+        seen.isRenewalFailing = failure != nil
+    }
+
+    /// Says when the certificates will be renewed, for people.
+    private func plan(_ leaves: [LeafState]) -> String {
+        if leaves.allSatisfy({ $0.folder != nil }) { return "external" }
+        guard leaves.allSatisfy({ !$0.holders.isEmpty || $0.folder != nil }) else { return "manual: covey certs renew \(host.name)" }
+        let next = leaves.filter { $0.folder == nil }.map(\.begins).min() ?? now
+        return next > now ? "automatically in \(CertificateNews.span(next - now))" : "automatically, now"
+    }
+
+    /// The renewal that is due now; nil when there is none.
+    package func renewalOrder() -> RenewalOrder? {
+        guard let inventory = memberInventory(), now >= hosted.renewal.nextTry else { return nil }
+        let leaves = leaves(inventory)
+        let all = leaves.filter { !$0.holders.isEmpty }
+        let isBusy =
+            hosted.records.lastOperation()?.state == "open" || KeyFile.exists(folders.records(cluster) + "/paused")
+        let rules = RenewalRules(inventory, host.name)
+        let due = all.filter { leaf in
+            (leaf.problem != nil || now >= leaf.begins) && rules.mayBegin(leaf.age, isBusy: isBusy)
+        }
+        let arrived = leaves.filter { $0.hasArrived && rules.mayBegin($0.age, isBusy: isBusy) }.map(\.kind)
+        guard !due.isEmpty || !arrived.isEmpty else { return nil }
+        let names = Set(all.flatMap(\.holders))
+        let first = all.first?.holders ?? []
+        return RenewalOrder(
+            cluster: cluster, kinds: (due.isEmpty ? [] : all.map(\.kind)) + arrived,
+            holders: first.compactMap { name in inventory.hosts.first { $0.name == name } }
+                + inventory.hosts.filter { names.contains($0.name) && !first.contains($0.name) },
+            inventory: inventory, retrySeconds: max(20, min(300, rules.lifetime / 50)))
+    }
+
+    /// Makes new keys in a folder of their own.
+    package func beginRenewal(_ order: RenewalOrder) throws(GRPCStatus) -> [AgentPB.SigningRequestFile] {
+        let folder = folders.renewedTLS(order.cluster)
+        try noteRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
+        hosted.generations.remove(folder)
+        try perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o750) }
+        try takeGiven(order.kinds, order.inventory, into: folder)
+        return try perform { () throws(PKIError) in
+            var requests: [AgentPB.SigningRequestFile] = []
+            for kind in order.kinds where GivenLeaf.folder(kind, order.inventory) == nil {
+                let key = try PrivateKey.generate()
+                try KeyFile.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+                let csr = try SigningRequest.create(key: key, commonName: host.name)
+                requests.append(AgentPB.SigningRequestFile(name: kind.rawValue, pem: csr.pem))
+            }
+            return requests
+        }
+    }
+
+    /// Checks the received certificates and switches to them. They must be valid under the bundle that is trusted now. `trusted`:
+    /// the bundle, for a host that has none yet.
+    package func switchLeaves(
+        _ order: RenewalOrder, _ issued: [AgentPB.CertificateFile], trusted: [AgentPB.CertificateFile] = []
+    ) throws(GRPCStatus) -> LeafProof {
+        guard let me = order.inventory.hosts.first(where: { $0.name == host.name }) else {
+            throw GRPCStatus(.failedPrecondition, "\(host.name) is not in the inventory")
+        }
+        let (current, next) = (folders.tls(order.cluster), folders.renewedTLS(order.cluster))
+        var serials: [String: String] = [:]
+        try perform { () throws(PKIError) in
+            for role in AuthorityRole.inUse(order.inventory) {
+                // These came together with certificates that others have made.
+                let isGiven = order.kinds.contains { $0.authority == role && GivenLeaf.folder($0, order.inventory) != nil }
+                if isGiven { continue }
+                var bundle = trusted.first { "\($0.name).crt" == role.bundle }?.pem ?? []
+                if bundle.isEmpty { bundle = try KeyFile.read("\(current)/\(role.bundle)").bytes }
+                try KeyFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
+            }
+            for kind in LeafKind.inUse(order.inventory) {
+                let name = kind.rawValue
+                guard order.kinds.contains(kind) else {
+                    try KeyFile.write(
+                        try KeyFile.read("\(current)/\(name).crt").bytes, to: "\(next)/\(name).crt", mode: 0o644)
+                    try KeyFile.write(
+                        try KeyFile.read("\(current)/\(name).key").bytes, to: "\(next)/\(name).key", mode: 0o600)
+                    continue
+                }
+                let isGiven = GivenLeaf.folder(kind, order.inventory) != nil
+                guard let pem = isGiven ? try KeyFile.read("\(next)/\(name).crt").bytes : issued.first(where: { $0.name == name })?.pem
+                else { throw PKIError.library(what: name, reason: "was not issued") }
+                let chain = try Certificate.chain(pem: pem, source: name)
+                let trusted = try Certificate.load("\(next)/\(kind.authority.bundle)")
+                let key = try PrivateKey.load("\(next)/\(name).key")
+                if let problem = kind.problem(chain, key, trusted: trusted, me, order.inventory, now: now) {
+                    throw PKIError.library(what: "the new certificate \(name)", reason: problem)
+                }
+                try KeyFile.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
+                serials[name] = Hexadecimal.encode(chain[0].serial)
+            }
+        }
+        try hosted.generations.giveAll(next)
+        let old = keeper.linkTarget(current)
+        let new = hosted.generations.new(serials.values.sorted().first ?? "")
+        let proof = LeafProof(cluster: order.cluster, old: old, new: new, serials: serials)
+        try perform { () throws(PKIError) in
+            try KeyFile.write(
+                Array(proof.json.text().utf8), to: folders.leafProof(order.cluster), mode: 0o600)
+        }
+        Folder.sync(of: folders.leafProof(order.cluster))
+        try hosted.generations.enter(new, from: next)
+        keeper.crashPoint("renewal/switched")
+        return proof
+    }
+
+    /// A switch that has not been proven yet.
+    package func openProof() -> LeafProof? {
+        let path = folders.leafProof(cluster)
+        guard KeyFile.exists(path) else { return nil }
+        guard let bytes = try? KeyFile.read(path).bytes, let json = try? JSONValue(parsing: bytes),
+            let proof = LeafProof(json), keeper.linkTarget(folders.tls(cluster)) == proof.new
+        else {
+            // The switch did not happen, or somebody has switched again, so there is nothing to prove.
+            unsafe unlink(path)
+            return nil
+        }
+        return proof
+    }
+
+    /// `failure` is nil when the ports show the new certificates.
+    package func endRenewal(_ proof: LeafProof, _ evidence: String, failure: String?) throws(GRPCStatus) {
+        let link = folders.tls(proof.cluster)
+        if let failure {
+            let isBack = !proof.old.isEmpty && keeper.linkTarget(link) == proof.new
+            if isBack { try keeper.pointLink(link, to: proof.old) }
+            unsafe unlink(folders.leafProof(proof.cluster))
+            throw GRPCStatus(
+                .failedPrecondition, failure + (isBack ? "; the previous certificates were restored" : ""))
+        }
+        unsafe unlink(folders.leafProof(proof.cluster))
+        hosted.renewal.failure = nil
+        try noteRenewal(.done, evidence)
+        tell(.certificatesRenewed(evidence))
+        hosted.generations.removeOld()
+    }
+
+    package func renewalFailed(_ reason: String, retrySeconds: Int64, isWaiting: Bool) {
+        hosted.renewal.nextTry = now + retrySeconds
+        // Waiting for another host's turn is not a failure.
+        if isWaiting { return }
+        let before = hosted.renewal.failure
+        hosted.renewal.failure = reason
+        // The step journal may be what fails; the system's journal is told in any case.
+        try? noteRenewal(.failed, reason)
+        guard before != reason else { return }
+        tell(.certificatesNotRenewed(reason))
+    }
+
+    private func noteRenewal(
+        _ phase: StepJournal.Record.Phase, _ evidence: String
+    ) throws(GRPCStatus) {
+        try hosted.records.note(
+            .init(
+                operation: "renewal", epoch: hosted.records.lastOperation()?.epoch ?? 0, step: "renewal", phase: phase,
+                evidence: evidence))
+    }
+
+    func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
+        guard let inventory, KeyFile.exists(folders.tls(cluster)) else { return [] }
+        return leaves(inventory).map { leaf in
+            var state = AgentPB.CertificateState(
+                name: leaf.kind.rawValue, problem: leaf.problem ?? "", due: leaf.due, isExternal: leaf.folder != nil)
+            guard let certificate = leaf.certificate else { return state }
+            state.serial = Hexadecimal.encode(certificate.serial)
+            state.issuer = certificate.issuer
+            state.notBefore = certificate.notBefore
+            state.notAfter = certificate.notAfter
+            state.fingerprint = Hexadecimal.encode(certificate.fingerprint)
+            return state
+        }
+    }
+}
+
+/// What a running agent remembers about renewals.
+package struct RenewalState: Sendable {
+    var nextTry: Int64 = 0
+    package var failure: String?
+    var told = CertificateNews.Level.good
+}

@@ -1,0 +1,200 @@
+// Runs members as child processes of the agent. A file records which should run, so that an agent that was killed (its members end
+// with it) starts them again.
+
+import Crypto
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import Protobuf
+
+package final class ProcessBackend: ServiceBackend {
+    private struct Service {
+        var isEnabled = false
+        var isMasked = false
+        /// The server was started by hand, or was enabled when the agent began.
+        var isWanted = false
+        var process: SupervisedProcess?
+        var exit: SupervisedProcess.Exit?
+        var startedAt: UInt64 = 0
+        var startAt: UInt64 = 0
+        var killAt: UInt64 = 0
+        var restarts: UInt32 = 0
+        var policy = RestartPolicy()
+        /// The position in the log file at which the last started server began.
+        var logStart: Int64 = 0
+    }
+
+    package let name = "processes"
+    private let folders: AgentFolders
+    private let program: String
+    private var services: [String: Service] = [:]
+    private var backups: [String: SupervisedProcess] = [:]
+    private static let stopLimit: UInt64 = 90_000_000_000
+
+    package init(_ folders: AgentFolders, program: String) {
+        self.folders = folders
+        self.program = program
+        // Without a readable file, no server was ever enabled here.
+        guard let bytes = try? KeyFile.read(file).bytes, let json = try? JSONValue(parsing: bytes) else { return }
+        for member in json.members ?? [] {
+            var service = Service()
+            service.isEnabled = member.value["enabled"]?.bool ?? false
+            service.isMasked = member.value["masked"]?.bool ?? false
+            service.isWanted = service.isEnabled && !service.isMasked
+            services[member.name] = service
+        }
+    }
+
+    private var file: String { folders.state + "/services.json" }
+
+    private func save() throws(BackendError) {
+        let json = JSONValue.object(
+            services.sorted { $0.key < $1.key }.map { name, service in
+                .init(
+                    name,
+                    .object([.init("enabled", .bool(service.isEnabled)), .init("masked", .bool(service.isMasked))]))
+            })
+        do throws(PKIError) {
+            try KeyFile.makeFolder(folders.state)
+            try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: file, mode: 0o600)
+        } catch { throw BackendError(description: "\(error)") }
+    }
+
+    package func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState {
+        reap(cluster)
+        let service = services[cluster] ?? Service()
+        var state = AgentPB.UnitState(
+            restarts: service.restarts, isEnabled: service.isEnabled, isMasked: service.isMasked)
+        if let process = service.process {
+            state.active = service.isWanted ? "active" : "deactivating"
+            state.sub = service.isWanted ? "running" : "stop-sigterm"
+            state.mainProcess = process.id
+        } else {
+            state.active = service.isWanted ? "activating" : "inactive"
+            state.sub = service.isWanted ? "auto-restart" : "dead"
+        }
+        switch service.exit {
+        case .code(let code)?: state.exitStatus = code
+        case .signal(let number)?: state.exitStatus = 128 + number
+        case nil: break
+        }
+        return state
+    }
+
+    package func needsReload(_ cluster: String) throws(BackendError) -> Bool { false }
+    package func reload() throws(BackendError) {}
+
+    package func start(_ cluster: String) throws(BackendError) {
+        reap(cluster)
+        if services[cluster]?.isMasked == true {
+            throw BackendError(description: "the server of \(cluster) is masked on this host")
+        }
+        services[cluster, default: Service()].isWanted = true
+        guard services[cluster]?.process == nil else { return }
+        services[cluster]?.startAt = 0
+        launch(cluster)
+    }
+
+    package func stop(_ cluster: String) throws(BackendError) {
+        services[cluster]?.isWanted = false
+        guard let process = services[cluster]?.process else { return }
+        process.send(SIGTERM)
+        services[cluster]?.killAt = Clock.monotonic() + Self.stopLimit
+    }
+
+    package func restart(_ cluster: String) throws(BackendError) {
+        guard let process = services[cluster]?.process else { return try start(cluster) }
+        services[cluster]?.isWanted = true
+        services[cluster]?.startAt = 1
+        process.send(SIGTERM)
+    }
+
+    package func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError) {
+        services[cluster, default: Service()].isEnabled = on
+        try save()
+    }
+
+    package func setMasked(_ cluster: String, _ on: Bool) throws(BackendError) {
+        services[cluster, default: Service()].isMasked = on
+        try save()
+    }
+
+    private func log(_ cluster: String) -> String { folders.records(cluster) + "/server.log" }
+
+    package func lastWords(_ cluster: String) -> String { LogTail.complaint(log(cluster), from: services[cluster]?.logStart ?? 0) ?? "" }
+
+    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool {
+        guard let process = backups[cluster] else { return false }
+        guard process.exit() == nil else {
+            backups[cluster] = nil
+            return false
+        }
+        return true
+    }
+
+    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {
+        guard on else {
+            backups[cluster]?.send(SIGTERM)
+            return
+        }
+        let words = ["covey", BackupWorker.word, cluster, "--root=\(folders.root)", "--parent=\(getpid())"]
+        do throws(SystemError) {
+            backups[cluster] = try SupervisedProcess.start(program, words, log: folders.records(cluster) + "/backup.log")
+        } catch { throw BackendError(description: "\(error)") }
+    }
+
+    package func tick() {
+        let now = Clock.monotonic()
+        for name in services.keys.sorted() {
+            reap(name)
+            guard let service = services[name] else { continue }
+            if let process = service.process {
+                if !service.isWanted && service.killAt > 0 && now > service.killAt { process.send(SIGKILL) }
+            } else if service.isWanted && now >= service.startAt {
+                launch(name)
+            }
+        }
+    }
+
+    private func reap(_ cluster: String) {
+        guard let process = services[cluster]?.process, let exit = process.exit() else { return }
+        let now = Clock.monotonic()
+        services[cluster]?.process = nil
+        services[cluster]?.exit = exit
+        guard services[cluster]?.isWanted == true else { return }
+        if services[cluster]?.startAt == 1 {
+            // The process was asked to end in order to be started again at once.
+            services[cluster]?.startAt = 0
+            return launch(cluster)
+        }
+        let length = now - (services[cluster]?.startedAt ?? now)
+        let pause = services[cluster]?.policy.delay(afterRun: length) ?? 0
+        services[cluster]?.startAt = now + pause
+        services[cluster]?.restarts += 1
+    }
+
+    private func launch(_ cluster: String) {
+        let configuration = folders.configuration(cluster) + "/server.yaml"
+        // An inventory that cannot be read was never rendered. Then there is no configuration either, and the server says so.
+        let inventory = (try? InventoryFile.read(folders.inventory(cluster)))?.inventory
+        let flags = ["--config-file=\(configuration)"]
+        // The program of a version slot, upstream's as installed, or our own.
+        let slot = SymbolicLink.target(of: folders.program(cluster))
+        let isOurs = inventory?.engine.program == nil
+        let words = MemberProcess.words(
+            (slot.isEmpty || !isOurs ? [] : ["server"]) + flags, program: slot.isEmpty ? inventory?.engine.program : slot)
+        services[cluster]?.logStart = LogTail.size(log(cluster))
+        do throws(SystemError) {
+            let process = try SupervisedProcess.start(program, words, log: log(cluster))
+            services[cluster]?.process = process
+            services[cluster]?.startedAt = Clock.monotonic()
+        } catch {
+            services[cluster]?.startAt = Clock.monotonic() + 1_000_000_000
+            Output.error("covey agent: \(error)\n")
+        }
+    }
+}

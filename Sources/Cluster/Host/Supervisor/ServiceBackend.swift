@@ -1,0 +1,182 @@
+// The interface to whatever runs the member: systemd, or, where there is none, the agent itself with plain child processes. Only
+// the agent's host thread uses it.
+
+import Crypto
+import Glibc
+import Inventory
+import Linux
+import Protobuf
+import Systemd
+
+package struct BackendError: Error, Equatable, CustomStringConvertible { package var description: String }
+
+package protocol ServiceBackend: AnyObject {
+    /// `systemd` or `processes`.
+    var name: String { get }
+    func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState
+    /// Whether files of the unit are newer than what the supervisor has read, because their writer was killed before it could tell.
+    func needsReload(_ cluster: String) throws(BackendError) -> Bool
+    /// The unit's files have changed.
+    func reload() throws(BackendError)
+    /// Only orders the start; the state shows the progress.
+    func start(_ cluster: String) throws(BackendError)
+    func stop(_ cluster: String) throws(BackendError)
+    func restart(_ cluster: String) throws(BackendError)
+    func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError)
+    /// The unit alone: it starts with the host, or does not.
+    func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError)
+    /// Whether something looks at the cluster's health from this host from time to time; goes with `setEnabled`.
+    func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError)
+    /// A masked unit cannot be started by anybody.
+    func setMasked(_ cluster: String, _ on: Bool) throws(BackendError)
+    /// The server's last error message; empty when unknown.
+    func lastWords(_ cluster: String) -> String
+    /// Whether the backup process runs.
+    func takesBackups(_ cluster: String) throws(BackendError) -> Bool
+    func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError)
+    /// Called from time to time to restart children that have ended.
+    func tick()
+}
+
+extension ServiceBackend {
+    package func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError) {}
+    package func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError) {}
+    package func lastWords(_ cluster: String) -> String { "" }
+    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool { false }
+    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {}
+}
+
+package final class SystemdBackend: ServiceBackend {
+    package let name = "systemd"
+    private var bus: SystemBus?
+
+    private let foreign: ForeignUnits
+
+    package init(_ foreign: ForeignUnits) { self.foreign = foreign }
+
+    private func unit(_ cluster: String) -> String { foreign.name(cluster) ?? "covey-server@\(cluster).service" }
+
+    /// A broken connection (the bus was restarted) is opened again once.
+    private func ask<Value>(_ body: (SystemBus) throws(BusError) -> Value) throws(BackendError) -> Value {
+        for isLast in [false, true] {
+            do throws(BusError) {
+                let bus: SystemBus
+                if let open = self.bus { bus = open } else { bus = try SystemBus() }
+                self.bus = bus
+                return try body(bus)
+            } catch {
+                self.bus = nil
+                if isLast || !error.name.isEmpty { throw BackendError(description: error.description) }
+            }
+        }
+        throw BackendError(description: "the system bus is not available")
+    }
+
+    package func state(_ cluster: String) throws(BackendError) -> AgentPB.UnitState {
+        let unit = unit(cluster)
+        let status = try ask { bus throws(BusError) in try bus.status(unit) }
+        return AgentPB.UnitState(
+            active: status.activeState, sub: status.subState, status: status.statusText,
+            mainProcess: status.mainProcess,
+            restarts: status.restarts, exitStatus: status.exitStatus, isEnabled: status.isEnabled,
+            isMasked: status.isMasked || foreign.isFenced(unit))
+    }
+
+    package func needsReload(_ cluster: String) throws(BackendError) -> Bool {
+        // When the unit of somebody else is read again is for that somebody to say.
+        if foreign.name(cluster) != nil { return false }
+        return try ask { bus throws(BusError) in try bus.needsReload(unit(cluster)) }
+    }
+
+    package func reload() throws(BackendError) { try ask { bus throws(BusError) in try bus.reload() } }
+
+    /// To stop the kubelet would stop more than a member.
+    private func mustBeItsOwn(_ cluster: String) throws(BackendError) {
+        guard let unit = foreign.name(cluster), Inventory.Host.sharedUnits.contains(unit) else { return }
+        throw BackendError(
+            description: "the member runs under \(unit), which also runs other workloads: Covey monitors it but never starts or stops it")
+    }
+
+    package func start(_ cluster: String) throws(BackendError) {
+        try mustBeItsOwn(cluster)
+        try ask { bus throws(BusError) in
+            try bus.resetFailed(unit(cluster))
+            try bus.start(unit(cluster))
+        }
+    }
+
+    package func stop(_ cluster: String) throws(BackendError) {
+        try mustBeItsOwn(cluster)
+        try ask { bus throws(BusError) in try bus.stop(unit(cluster)) }
+    }
+
+    package func restart(_ cluster: String) throws(BackendError) {
+        try mustBeItsOwn(cluster)
+        try ask { bus throws(BusError) in try bus.restart(unit(cluster)) }
+    }
+
+    package func setEnabled(_ cluster: String, _ on: Bool) throws(BackendError) {
+        try setStartsWithHost(cluster, on)
+        try watchHealth(cluster, on)
+    }
+
+    package func setStartsWithHost(_ cluster: String, _ on: Bool) throws(BackendError) {
+        try mustBeItsOwn(cluster)
+        try ask { bus throws(BusError) in if on { try bus.enable(unit(cluster)) } else { try bus.disable(unit(cluster)) } }
+    }
+
+    package func watchHealth(_ cluster: String, _ on: Bool) throws(BackendError) {
+        try ask { bus throws(BusError) in
+            let timer = "covey-health@\(cluster).timer"
+            if on { try bus.enable(timer) } else { try bus.disable(timer) }
+            try bus.reload()
+            if on {
+                try bus.start(timer)
+            } else {
+                try bus.stop(timer)
+                // What it said last, or is about to say, is not about this host any more, and nobody would ever take it back.
+                try forget("covey-health@\(cluster).service", bus)
+            }
+        }
+    }
+
+    /// Stops a unit and clears its failure. The stop is only ordered, so a failure while the unit ends would otherwise stay for
+    /// ever.
+    private func forget(_ unit: String, _ bus: SystemBus) throws(BusError) {
+        try bus.stop(unit)
+        let end = Clock.monotonic() + Self.stopTimeMax
+        while Clock.monotonic() < end, !["inactive", "failed"].contains(try bus.status(unit).activeState) { usleep(20_000) }
+        try bus.resetFailed(unit)
+    }
+
+    private static let stopTimeMax: UInt64 = 10_000_000_000
+
+    package func setMasked(_ cluster: String, _ on: Bool) throws(BackendError) {
+        try mustBeItsOwn(cluster)
+        if let unit = foreign.name(cluster) {
+            do throws(PKIError) { try foreign.setFenced(unit, cluster, on) } catch { throw BackendError(description: "\(error)") }
+            return try reload()
+        }
+        try ask { bus throws(BusError) in
+            if on { try bus.mask(unit(cluster)) } else { try bus.unmask(unit(cluster)) }
+            try bus.reload()
+            if on { try bus.resetFailed(unit(cluster)) }
+        }
+    }
+
+    package func lastWords(_ cluster: String) -> String { JournalReader.lastWords(of: unit(cluster)) }
+
+    package func takesBackups(_ cluster: String) throws(BackendError) -> Bool {
+        let status = try ask { bus throws(BusError) in try bus.status("covey-backup@\(cluster).service") }
+        return ["active", "activating", "reloading"].contains(status.activeState)
+    }
+
+    package func setTakesBackups(_ cluster: String, _ on: Bool) throws(BackendError) {
+        try ask { bus throws(BusError) in
+            let unit = "covey-backup@\(cluster).service"
+            if on { try bus.start(unit) } else { try bus.stop(unit) }
+        }
+    }
+
+    package func tick() {}
+}

@@ -1,0 +1,98 @@
+// Sends requests over HTTPS: to members for their health and to their JSON gateway, which every etcd has, and to agents for their
+// public page. Members of a cluster without TLS, for which there are no credentials, are asked over HTTP. Callers await the answers; the
+// connections are handled on one loop.
+
+import AgentAPI
+import Crypto
+import HTTP1
+import JSON
+import Linux
+import Primitives
+import TLS
+import Transport
+
+// All fields are used on the loop's thread only; `ask` gets there through the mailbox.
+package final class Gateway: @unchecked Sendable {
+    package struct Answer: Sendable, Equatable {
+        package var status: Int
+        package var body: [UInt8]
+        package var json: JSONValue? { try? JSONValue(parsing: body) }  // what is no JSON is nobody's answer
+    }
+
+    private let loop: EventLoop
+    private let mailbox: Mailbox
+    private let credentials: Credentials
+    private var client: HTTP1Client?
+
+    /// Fails when the certificates cannot be read.
+    package convenience init(_ loop: EventLoop, _ credentials: Credentials) throws(TLSError) {
+        self.init(whenAsked: loop, credentials)
+        _ = try opened()
+    }
+
+    /// Reads the certificates only for the first question, because they may not exist yet.
+    package init(whenAsked loop: EventLoop, _ credentials: Credentials) {
+        self.loop = loop
+        self.credentials = credentials
+        mailbox = loop.mailbox
+    }
+
+    private func opened() throws(TLSError) -> HTTP1Client {
+        if let client { return client }
+        var context: TLSContext?
+        if !credentials.areNone {
+            var configuration = TLSConfiguration.client(
+                trustedCA: credentials.trustedCA, certificate: credentials.certificate, key: credentials.key)
+            configuration.applicationProtocols = ["http/1.1"]
+            context = try TLSContext(configuration)
+        }
+        let made = HTTP1Client(loop: loop, tls: context, resolver: Resolver(loop))
+        client = made
+        return made
+    }
+
+    /// `body`: nil for a GET request.
+    package func ask(
+        _ host: String, _ port: Int, _ path: String, _ body: JSONValue? = nil, isTLS: Bool = true,
+        timeoutSeconds: UInt64 = 3
+    ) async -> Result<Answer, HTTPClientError> {
+        await withCheckedContinuation { continuation in
+            mailbox.post { [self] in
+                var request = HTTP1ClientRequest(
+                    body == nil ? "GET" : "POST", path, body: body.map { .bytes(Array($0.text().utf8)) } ?? .none)
+                request.timeout = timeoutSeconds * 1_000_000_000
+                let origin = HTTPOrigin(isTLS: isTLS && !credentials.areNone, host: host, port: String(port))
+                do throws(TLSError) {
+                    _ = try opened().send(request, to: origin, Collector { continuation.resume(returning: $0) })
+                } catch { continuation.resume(returning: .failure(.tls("\(error)"))) }
+            }
+        }
+    }
+
+    /// Closes all connections, so that later questions use the current certificates. Must not be called while somebody waits for an
+    /// answer.
+    package func beginAnew() async {
+        await withCheckedContinuation { continuation in
+            mailbox.post { [self] in
+                client?.stop()
+                client = nil
+                continuation.resume()
+            }
+        }
+    }
+
+    /// Must be called on the loop, and not while somebody waits for an answer, because open questions never get one.
+    package func stop() { client?.stop() }
+
+    private final class Collector: HTTP1ResponseHandler {
+        private var answer = Answer(status: 0, body: [])
+        private let done: (Result<Answer, HTTPClientError>) -> Void
+
+        init(_ done: @escaping (Result<Answer, HTTPClientError>) -> Void) { self.done = done }
+
+        func head(_ head: HTTPResponseHead) { answer.status = head.status }
+        func body(_ bytes: RawSpan) { answer.body.append(bytes) }
+        func ended() { done(.success(answer)) }
+        func failed(_ error: HTTPClientError) { done(.failure(error)) }
+    }
+}

@@ -1,0 +1,126 @@
+// Creates a cluster, or changes it to what is wanted. `covey apply`, the commands for members, and the agents' convergence all use
+// it. It makes a plan, checks the gates and claims the cluster. Then it plans and checks again, because something may have changed
+// before the claim, and runs the steps.
+
+import AgentAPI
+import Inventory
+import Linux
+import Planner
+import Protobuf
+
+package struct ClusterChange: Sendable {
+    package var wish: ChangePlan.Wish
+    /// The kind that the operation records: `apply`, `members`, or `Converging.kind`.
+    package var kind: String
+    /// The names of the voters, if they were given.
+    package var arguments: [String]
+    package var resuming: AgentPB.Operation?
+    /// Shows the plan but changes nothing. With `isDetailed`, the exit code is 10 when there is something to do.
+    package var isDryRun = false
+    package var isDetailed = false
+    /// Returns the members without data that somebody agrees to rebuild, by name, with their ids.
+    package var agreedRebuilds: @Sendable (ChangePlan.Wish, [String: ChangePlan.Seen]) -> [String: String] = { _, _ in [:] }
+    /// When the command began, in monotonic nanoseconds. The time that a bootstrap took is measured from here.
+    package var startedAt = Clock.monotonic()
+
+    package static let kinds = ["apply", "members", Converging.kind]
+
+    package init(_ wish: ChangePlan.Wish, _ kind: String, _ arguments: [String] = [], resuming: AgentPB.Operation? = nil) {
+        self.wish = wish
+        self.kind = kind
+        self.arguments = arguments
+        self.resuming = resuming
+    }
+
+    /// Returns the exit code.
+    package func run(_ fleet: Fleet) async throws(FleetFailure) -> Int32 {
+        var wish = wish
+        // Agents cannot deliver programs, so members keep the ones they run.
+        wish.program = kind == Converging.kind ? nil : try OperatorArtifact(fleet.inventory)?.wish
+        let view = await fleet.look()
+        fleet.agents.silent.add(wish.attestedDead.filter { view.agents[$0] == nil && view.members[$0]?.isHealthy != true })
+        if kind == "apply" && resuming == nil { wish.rebuilds.merge(agreedRebuilds(wish, fleet.seen(view))) { recorded, _ in recorded } }
+        let first = try await settled(try decide(wish, fleet, view), wish, fleet)
+        show(first, wish, fleet)
+        // What is wrong and cannot be mended here is not said to be well.
+        if first.kind == .nothing && resuming == nil { return first.isAsItShouldBe ? 0 : 3 }
+        var gates = first.gateContext(fleet.inventory, isResuming: resuming != nil)
+        if let context = gates {
+            try fleet.inventory.refuseToStop(context.leaving)
+            let term = try await fleet.pass(context, wish.overrides, view).term
+            // Only a new operation compares the term. A resumed one must not fail because its own members have come back since.
+            if resuming == nil { gates?.termBefore = term }
+        }
+        if isDryRun { return isDetailed ? 10 : 0 }
+        // The plan is made again under the claim and must have the same hash, so the confirmation covers what is carried out.
+        if let refusal = first.missingConfirmation(wish) { throw FleetFailure(code: 3, text: "refused, nothing was changed.\n\(refusal)") }
+        let (wanted, context) = (wish, gates)
+        try await fleet.hold(kind, arguments + recorded(wanted), resuming: resuming, needsAll: first.makesCluster, plan: first.hash) {
+            held throws(FleetFailure) in try await carryOut(first, wanted, context, fleet, held)
+        }
+        return 0
+    }
+
+    /// A member that has just been started serves a moment later: that is waited for before anybody is told that it does not.
+    private func settled(_ plan: ChangePlan, _ wish: ChangePlan.Wish, _ fleet: Fleet) async throws(FleetFailure) -> ChangePlan {
+        guard plan.kind == .nothing, resuming == nil, plan.differences.isEmpty, plan.unwell.contains(where: \.mayBeComing),
+            plan.unwell.allSatisfy(\.mayBeComing)
+        else { return plan }
+        let members = fleet.inventory.hosts.filter { host in plan.unwell.contains { $0.host == host.name } }
+        let what = members.map(\.name).joined(separator: ", ") + (members.count == 1 ? " is not healthy" : " are not healthy")
+        do throws(FleetFailure) {
+            try await fleet.wait(seconds: Self.patience, what, every: .milliseconds(500)) {
+                await fleet.members(members).values.allSatisfy(\.isHealthy)
+            }
+        } catch { return plan }
+        return try decide(wish, fleet, await fleet.look())
+    }
+
+    /// Seconds.
+    private static let patience = 15
+
+    private func decide(_ wish: ChangePlan.Wish, _ fleet: Fleet, _ view: Fleet.View) throws(FleetFailure) -> ChangePlan {
+        do throws(ChangePlan.Refusal) { return try ChangePlan.decide(wish, fleet.seen(view)) } catch {
+            throw FleetFailure(code: 3, text: "refused, nothing was changed.\n\(error)")
+        }
+    }
+
+    private func show(_ plan: ChangePlan, _ wish: ChangePlan.Wish, _ fleet: Fleet) {
+        if Output.isForPrograms.isMarked {
+            Output.document(plan.json(fleet.inventory))
+        } else {
+            Output.data(plan.text(fleet.inventory))
+        }
+        if let program = wish.program, program.isUnsigned, plan.kind != .nothing {
+            Output.data("! \(program.slot) IS NOT SIGNED; it will run because spec.server.artifact.allowUnsigned is set\n")
+        }
+    }
+
+    /// The arguments to record for whoever resumes the operation.
+    private func recorded(_ wish: ChangePlan.Wish) -> [String] {
+        wish.attestedDead.sorted().map { "--attest-dead=\($0)" } + (wish.acceptsAnyCount ? ["--accept-even"] : [])
+            + wish.rebuildArguments + wish.overrides.arguments
+    }
+
+    private func carryOut(
+        _ first: ChangePlan, _ wish: ChangePlan.Wish, _ gates: GateContext?, _ fleet: Fleet, _ held: Fleet.Held
+    ) async throws(FleetFailure) {
+        let view = await fleet.look()
+        let plan = try decide(wish, fleet, view)
+        guard plan.hash == first.hash else {
+            throw FleetFailure(code: 3, text: "the cluster has changed since the plan was computed; run the command again")
+        }
+        if let gates { try await fleet.pass(gates, wish.overrides, view, isSecondLook: true) }
+        if plan.kind != .nothing { try await fleet.founding.clearVoid(held, view) }
+        switch plan.kind {
+        case .bootstrap: try await fleet.founding.make(held, plan.ledger, startedAt: startedAt)
+        case .change, .refresh, .roll: try await fleet.membership.perform(plan, held, attestedDead: wish.attestedDead)
+        case .nothing: break
+        }
+    }
+}
+
+extension ChangePlan {
+    /// Creating a cluster needs the consent of every host in it.
+    var makesCluster: Bool { if case .bootstrap = kind { true } else { false } }
+}

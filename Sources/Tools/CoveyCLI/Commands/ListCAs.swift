@@ -1,0 +1,78 @@
+// `covey ca`: shows the cluster's authorities, and the hosts that issue certificates for them.
+
+import AgentAPI
+import CLI
+import Certificates
+import Crypto
+import Operations
+import Planner
+import Protobuf
+
+extension Verb {
+    static let listAuthorities = Verb.onFleet(
+        Command("ls", Options.inventory, "list the cluster's CAs and the hosts that hold intermediate CAs", options: Options.usual)
+    ) { command, fleet in
+        let seen = await fleet.agents.observe(fleet.inventory.hosts.map(\.name), fleet.cluster)
+        let authorities = command.authorityRows(fleet, seen)
+        if command.values.asJSON { Output.json(["authorities": authorities.json]) } else { Output.data(authorities.text) }
+        return 0
+    }
+
+    static let distributeAuthorities = Verb.onFleet(
+        Command(
+            "distribute", Options.inventory,
+            "install intermediate CAs on the hosts that the inventory names, and remove them from other hosts",
+            description: """
+                Each host generates its own key, and the root CA signs it. The root CA keys never leave this machine.
+                Every `covey apply` that changes something also does this.
+                """, options: Options.usual)
+    ) { _, fleet throws(FleetFailure) in
+        guard fleet.identity.authorities != nil else { throw OperatorGrant.isElsewhere }
+        let distribution = AuthorityDistribution()
+        try await fleet.carryOut(distribution)
+        return distribution.isComplete ? 0 : 1
+    }
+}
+
+extension FleetCommand {
+    func authorityRows(_ fleet: Fleet, _ seen: [String: AgentPB.ObserveResponse]) -> Listing {
+        var list = Listing(["CERTIFICATE AUTHORITY", "EXPIRES", "RESIDUAL TIME", "KEY"])
+        func add(_ certificate: Certificate, _ place: String) {
+            let end = certificate.notAfter
+            list.add(
+                [certificate.commonName, UTCTime.text(end), CertificateTime.left(end), place],
+                ["authority": .string(certificate.commonName), "notAfter": .number(end), "key": .string(place)])
+        }
+        func add(_ host: String, _ role: String, _ end: Int64?, _ place: String) {
+            list.add(
+                ["  intermediate \(role) CA on \(host)", end.map(UTCTime.text) ?? "-", end.map(CertificateTime.left) ?? "-", place],
+                ["holder": .string(host), "role": .string(role), "notAfter": end.map { .number($0) } ?? .null, "key": .string(place)])
+        }
+        for role in HeldAuthority.allCases {
+            let files = AuthorityRole(rawValue: role.rawValue)?.settings(inventory).files
+            if let own = fleet.identity.authorities?.own(role) {
+                add(own.certificate, files.map { "external, \($0.key)" } ?? "on this machine")
+            } else {
+                // The command reported unreadable files when it began.
+                for trusted in (try? Certificate.chain(pem: fleet.identity.authorities?.bundle(role) ?? [])) ?? [] {
+                    add(trusted, "not on this machine")
+                }
+            }
+            for host in inventory.hosts {
+                let held = seen[host.name]?.authorities.first { $0.name == role.rawValue }
+                let isHolder = role.holders(inventory).contains(host.name)
+                if let held {
+                    add(
+                        host.name, role.rawValue, held.notAfter,
+                        isHolder
+                            ? fleet.holders.isGood(held, role) ? "on \(host.name)" : "on \(host.name), signed by another CA"
+                            : "on \(host.name), which should not have it")
+                } else if isHolder {
+                    let why = seen[host.name] == nil ? "agent unreachable" : "run: covey ca distribute"
+                    add(host.name, role.rawValue, nil, "missing, \(why)")
+                }
+            }
+        }
+        return list
+    }
+}

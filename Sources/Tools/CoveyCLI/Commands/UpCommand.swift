@@ -1,0 +1,316 @@
+// `covey up`: runs a cluster on this machine, from an inventory whose supervisor is `processes`. The first time it creates the
+// cluster; later it starts it with its data. It runs in the foreground until Ctrl-C.
+
+import AgentAPI
+import CLI
+import Certificates
+import Crypto
+import Glibc
+import Inventory
+import JSON
+import Linux
+import Operations
+import Planner
+import Primitives
+import TLS
+
+extension Verb {
+    static let up = Verb.local(
+        Command(
+            "up", Options.inventory, "run a cluster on this machine until Ctrl-C",
+            description: """
+                The first run creates the cluster and its CAs. Later runs start it with its existing data.
+                Members that crash are restarted.
+                """,
+            options: [
+                Options.localFile, Options.localState,
+                Option("timeout", .duration, default: "1m0s", "How long all members may take to become healthy."),
+                Option(
+                    "status-page", .text,
+                    "ADDRESS:PORT to serve the status page on. Default: 127.0.0.1:\(StatusPageFeed.usualPort), or a free port; "
+                        + "or off."),
+            ])
+    ) { file, values in
+        UpCommand(
+            file, stateFolder: values.text("state-dir"), readyLimit: UInt64(clamping: values.duration("timeout")),
+            page: values.text("status-page")
+        ).run()
+    }
+}
+
+struct UpCommand {
+    let file: InventoryFile
+    let folder: StateFolder
+    let readyLimit: UInt64
+    /// The address of the status page; empty for the usual one, `off` for none.
+    let page: String
+    /// How `covey status` finds this cluster.
+    private let look: ClusterLook
+    /// The status command as a user would type it.
+    private let statusCommand: String
+
+    private var inventory: Inventory { file.inventory }
+
+    init(_ file: InventoryFile, stateFolder: String, readyLimit: UInt64, page: String = "") {
+        self.file = file
+        self.readyLimit = readyLimit
+        self.page = page
+        look = ClusterLook(file, stateFolder: stateFolder)
+        folder = StateFolder(stateFolder, cluster: file.inventory.name)
+        let other = stateFolder == Options.stateFolder ? "" : " --state-dir \(stateFolder)"
+        statusCommand = "\(CommandLine.arguments.first ?? "covey") status \(file.path)\(other)"
+    }
+
+    func run() -> Int32 {
+        do throws(CommandFailure) {
+            return try prepareAndServe()
+        } catch {
+            Output.problem(error.text, of: "up")
+            return error.code
+        }
+    }
+
+    private func prepareAndServe() throws(CommandFailure) -> Int32 {
+        guard inventory.supervisor == .processes else {
+            throw CommandFailure(
+                code: 3,
+                text:
+                    "\(file.path) is for hosts with systemd; a cluster on this machine needs spec.supervisor: processes"
+            )
+        }
+        try system { () throws(PKIError) in try folder.make() }
+        let lock = try lock()
+        var ledger = try readLedger()
+        let plan: LocalPlan
+        do throws(LocalPlan.Refusal) {
+            plan = try LocalPlan.decide(inventory, ledger, Self.found(inventory, folder))
+        } catch {
+            throw CommandFailure(code: 3, text: "\(error.what).\nnothing was changed; \(error.next)")
+        }
+        try checkEngine(plan)
+        try checkPorts(plan)
+        let events = EventLines(nameWidth: inventory.voters.map(\.name.count).max() ?? 0)
+        if inventory.artifact.file != nil {
+            events.tell("ignoring spec.server.artifact, which requires agents: members run this covey binary")
+        }
+        try begin(plan, &ledger, events)
+        guard var ledger else { unreachable("there is a ledger from here on") }
+        try certificates(events)
+        let code = try serve(plan, &ledger, events)
+        _ = consume lock
+        return code
+    }
+
+    // MARK: Before anything is touched
+
+    private func lock() throws(CommandFailure) -> FolderLock {
+        do throws(FolderLock.Failure) { return try FolderLock(folder.lock) } catch {
+            switch error {
+            case .held(let by):
+                throw CommandFailure(
+                    code: 5, text: "cluster \(inventory.name) is already up (pid \(by)); see: \(statusCommand)"
+                )
+            case .system(let error): throw CommandFailure(code: 1, text: "\(error)")
+            }
+        }
+    }
+
+    private func readLedger() throws(CommandFailure) -> Ledger? {
+        guard KeyFile.exists(folder.ledger) else { return nil }
+        guard let ledger = try Ledger.load(folder.ledger) else {
+            throw CommandFailure(code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
+        }
+        return ledger
+    }
+
+    static func found(_ inventory: Inventory, _ folder: StateFolder) -> [String: LocalPlan.Found] {
+        var found: [String: LocalPlan.Found] = [:]
+        for host in inventory.hosts {
+            found[host.name] = LocalPlan.Found(
+                hasData: folder.hasData(host.name), token: Identity.token(folder.identity(host.name)))
+        }
+        return found
+    }
+
+    /// If a port were taken, its member would end again and again. The members of a supervisor that was just killed may still be
+    /// stopping, so they get two seconds.
+    private func checkPorts(_ plan: LocalPlan) throws(CommandFailure) {
+        let patience = Clock.monotonic() + 2_000_000_000
+        for host in inventory.voters where plan.members.contains(host.name) {
+            let listen = inventory.listenAddress ?? host.address
+            for (kind, address, port) in [
+                ("client", listen, host.clientPort), ("peer", listen, host.peerPort),
+                ("metrics", "127.0.0.1", host.metricsPort),
+            ] {
+                do throws(SystemError) {
+                    guard let place = try SocketAddress.resolve(host: address, port: String(port), passive: true).first
+                    else { continue }
+                    close(try UpCommand.patiently(until: patience, place))
+                } catch {
+                    throw CommandFailure(
+                        code: 3,
+                        text: "\(host.name) cannot listen on \(kind) port \(port) of \(address): \(error.reason); choose another "
+                            + "port in \(file.path):\(host.place.line)")
+                }
+            }
+        }
+    }
+
+    private static func patiently(until deadline: UInt64, _ place: SocketAddress) throws(SystemError) -> Int32 {
+        while true {
+            do throws(SystemError) { return try Socket.listen(place) } catch {
+                guard error.code == EADDRINUSE, Clock.monotonic() < deadline else { throw error }
+                usleep(20_000)
+            }
+        }
+    }
+
+    // MARK: What is on disk
+
+    private func checkEngine(_ plan: LocalPlan) throws(CommandFailure) {
+        for name in plan.members {
+            let made = DataFolder.engine(folder.data(name))
+            guard !made.isEmpty, made != inventory.engine.name else { continue }
+            throw CommandFailure(
+                code: 3,
+                text: "the data of \(name) was written by engine \(made), but \(file.path) specifies \(inventory.engine.name): "
+                    + "covey up cannot change a cluster's engine")
+        }
+    }
+
+    private func begin(_ plan: LocalPlan, _ ledger: inout Ledger?, _ events: EventLines) throws(CommandFailure) {
+        switch plan.kind {
+        case .start:
+            events.tell("cluster \(inventory.name): starting \(plan.members.joined(separator: ", ")) with their data")
+        case .resume: events.tell("cluster \(inventory.name): continuing an interrupted bootstrap")
+        case .bootstrap:
+            events.tell("cluster \(inventory.name): creating it with \(plan.members.joined(separator: ", "))")
+            ledger = Ledger.pending(inventory, token: newToken())
+        case .restart(let names):
+            events.tell("cluster \(inventory.name): an interrupted bootstrap lost data; starting over")
+            let stamp = String(Clock.wall() / 1_000_000_000)
+            for name in names {
+                let place = try system { () throws(PKIError) in try folder.quarantine(name, stamp: stamp) }
+                events.tell(name, "data quarantined: \(place)")
+            }
+            ledger = Ledger.pending(inventory, token: newToken())
+        }
+        for left in plan.leftOut { events.tell(left.name, "skipped: \(left.reason)") }
+        guard var record = ledger else { unreachable("only a bootstrap begins without a ledger") }
+        try system { () throws(PKIError) in
+            if record.state == .pending {
+                // The ledger is written first, because data without a known owner is worse than a ledger without data.
+                for index in record.members.indices { record.members[index].wasStarted = true }
+                try record.save(folder.ledger)
+                for name in plan.members {
+                    try KeyFile.makeFolder(folder.member(name))
+                    try Identity.write(folder.identity(name), inventory.name, name, token: record.token)
+                }
+            }
+        }
+        ledger = record
+    }
+
+    private func newToken() -> String { "\(inventory.name)-\(Hexadecimal.encode(SecureRandom.bytes(8)))" }
+
+    private func certificates(_ events: EventLines) throws(CommandFailure) {
+        var certificates = LocalCertificates(folder, inventory, now: Int64(Clock.wall() / 1_000_000_000))
+        try system { () throws(PKIError) in
+            try certificates.ensure()
+            let text = ClientEnvironment(inventory, folder).file
+            try KeyFile.write(Array(text.utf8), to: folder.environment, mode: 0o600)
+        }
+        for event in certificates.events { events.tell(event) }
+    }
+
+    // MARK: Serving
+
+    private func serve(_ plan: LocalPlan, _ ledger: inout Ledger, _ events: EventLines) throws(CommandFailure) -> Int32 {
+        let loop: EventLoop
+        let gateway: Gateway
+        do {
+            loop = try EventLoop()
+            gateway = try Gateway(loop, Credentials(toMembersOf: inventory, in: folder.client))
+        } catch { throw CommandFailure(code: 1, text: "\(error)") }
+        let program = try ownProgram()
+        let feed = try statusPage(loop, gateway)
+        let isNew = ledger.state == .pending
+        var identity = MemberIdentity(
+            state: isNew ? .new : .existing, token: ledger.token, members: ledger.members.map { ($0.name, $0.peerURL) },
+            clusterID: ledger.clusterID)
+        let hosts = inventory.voters.filter { plan.members.contains($0.name) }
+        let members = hosts.map { host in
+            let folders = MemberFolders(
+                data: folder.data(host.name), tls: folder.tls(host.name), promises: folder.member(host.name) + "/promises",
+                accessLog: folder.accessLog(host.name))
+            identity.memberID = ledger.members.first { $0.name == host.name }?.id ?? ""
+            let flags = ServerSettings(inventory, host, identity, folders).commandLine
+            return LocalMember(
+                host, words: MemberProcess.words(flags, program: inventory.engine.program), log: folder.log(host.name))
+        }
+        let proof = BootstrapProof(gateway: gateway, hosts: hosts, ledger: ledger)
+        var record = ledger
+        let cluster = LocalCluster(
+            loop: loop, gateway: gateway, program: program, members: members, events: events, isNew: isNew,
+            quorum: inventory.quorum,
+            readyLimit: readyLimit,
+            prove: { () async -> Result<BootstrapProof.Proven, BootstrapProof.Failure> in
+                do throws(BootstrapProof.Failure) { return .success(try await proof.run(withCanary: isNew)) } catch {
+                    return .failure(error)
+                }
+            },
+            proven: { facts in
+                record.activate(facts, at: Int64(Clock.wall() / 1_000_000_000))
+                record.take(inventory)
+                do throws(PKIError) { try record.save(folder.ledger) } catch {
+                    events.tell("\(error)")
+                    return false
+                }
+                return true
+            },
+            ready: { _ in
+                feed?.begin()
+                let environment = ClientEnvironment(inventory, folder)
+                if Output.isForPrograms.isMarked {
+                    Output.json([
+                        "cluster": .string(inventory.name), "page": feed.map { .string($0.address) } ?? .null,
+                        "variables": environment.json,
+                    ])
+                }
+                Output.data(environment.instructions(statusCommand, page: feed?.address))
+            })
+        renewLater(loop, events)
+        let code = cluster.run()
+        ledger = record
+        return code
+    }
+
+    /// Nil when the status page is switched off.
+    private func statusPage(_ loop: EventLoop, _ gateway: Gateway) throws(CommandFailure) -> StatusPageFeed? {
+        if page == "off" { return nil }
+        let feed = StatusPageFeed(loop, gateway, look, source: "covey up")
+        do throws(StatusPageFeed.Refusal) { try feed.listen(page, .thisMachine) } catch {
+            throw CommandFailure(code: 3, text: "--status-page \(page): \(error.text)")
+        }
+        return feed
+    }
+
+    /// Members read new certificates at the next handshake, so nothing has to be restarted.
+    private func renewLater(_ loop: EventLoop, _ events: EventLines) {
+        loop.schedule(after: 3_600_000_000_000) { [self] in
+            do throws(CommandFailure) { try certificates(events) } catch { events.tell("certificates: \(error.text)") }
+            renewLater(loop, events)
+        }
+    }
+
+    private func ownProgram() throws(CommandFailure) -> String {
+        guard let path = MemberProcess.ownProgram() else {
+            throw CommandFailure(code: 1, text: "cannot find the covey binary through /proc/self/exe")
+        }
+        return path
+    }
+
+    private func system<Value>(_ body: () throws(PKIError) -> Value) throws(CommandFailure) -> Value {
+        do throws(PKIError) { return try body() } catch { throw CommandFailure(code: 1, text: "\(error)") }
+    }
+}

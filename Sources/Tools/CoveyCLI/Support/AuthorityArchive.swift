@@ -1,0 +1,89 @@
+// Everything about a cluster that only the operator's machine has, in one file sealed for chosen people: the authorities with their
+// keys, also during a rotation, and the records of issued and revoked certificates. `covey ca export` writes it, and every backup
+// contains it.
+//
+//     authorities/agent-ca.crt, authorities/agent-ca.key, ..., authorities/issued
+//
+// Authorities that are no longer trusted are not included.
+
+import BackupModel
+import Certificates
+import Crypto
+import Glibc
+import Linux
+import Operations
+import Primitives
+
+struct AuthorityArchive {
+    private let files: [BundledFile]
+
+    // MARK: Writing
+
+    static func files(of folder: StateFolder) throws(PKIError) -> [BundledFile] {
+        var files: [BundledFile] = []
+        for name in Folder.names(in: folder.pki) where name.hasSuffix(".crt") || name.hasSuffix(".key") || isBook(name) {
+            files.append(BundledFile(BundledFile.authorities + name, try KeyFile.read("\(folder.pki)/\(name)").bytes))
+        }
+        return files
+    }
+
+    private static func isBook(_ name: String) -> Bool { name == "issued" || name == "revoked" || name.hasSuffix(".operators") }
+
+    static func sealed(_ files: [BundledFile], to recipients: [Recipient]) -> [UInt8] {
+        let archive = BundledFile.write(files, at: Moment(nanoseconds: Int64(Clock.wall())))
+        let sealer = Sealer(to: recipients)
+        var sealed: [UInt8] = []
+        sealer.seal(archive.rawSpan, into: &sealed)
+        sealer.finish(into: &sealed)
+        return sealed
+    }
+
+    // MARK: Reading
+
+    init(sealed: [UInt8], _ identities: [AgeIdentity], source: String) throws(PKIError) {
+        var archive: [UInt8] = []
+        do throws(SealError) {
+            let unsealer = Unsealer(identities)
+            try unsealer.open(sealed.rawSpan, into: &archive)
+            try unsealer.finish(into: &archive)
+        } catch { throw .library(what: source, reason: error.description) }
+        guard let files = BundledFile.read(archive), let read = AuthorityArchive(files) else {
+            throw .library(what: source, reason: "contains no CAs")
+        }
+        self = read
+    }
+
+    /// Finds the authorities among the files of a backup; nil when there are none.
+    init?(_ files: [BundledFile]) {
+        let folder = BundledFile.authorities
+        guard files.contains(where: { $0.name == folder + "agent-ca.key" }) else { return nil }
+        // Only files directly in the folder are taken, so that no name can lead elsewhere.
+        self.files = files.filter { $0.name.hasPrefix(folder) && !$0.name.dropFirst(folder.utf8.count).contains("/") }
+    }
+
+    /// Places either everything or nothing, because the folder gets its final name last.
+    func place(in folder: StateFolder, of cluster: String) throws(PKIError) {
+        guard !KeyFile.exists(folder.pki) else {
+            throw .library(what: folder.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
+        }
+        let place = "\(folder.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
+        defer {
+            for name in Folder.names(in: place) { unsafe unlink("\(place)/\(name)") }
+            unsafe rmdir(place)
+        }
+        try folder.make()
+        try KeyFile.makeFolder(place)
+        for file in files {
+            let isPublic = file.name.hasSuffix(".crt")
+            let name = file.name.dropFirst(BundledFile.authorities.utf8.count)
+            try KeyFile.write(file.bytes, to: "\(place)/\(name)", mode: isPublic ? 0o644 : 0o600)
+        }
+        let authority = try CertificateAuthority(
+            certificate: Certificate.load(place + "/agent-ca.crt")[0], key: PrivateKey.load(place + "/agent-ca.key", mustBePrivate: true))
+        guard authority.certificate.organizations == [cluster] else {
+            throw .library(what: authority.certificate.subject, reason: "does not belong to cluster \(cluster)")
+        }
+        guard unsafe rename(place, folder.pki) == 0 else { throw .file(SystemError("rename", place)) }
+        Folder.sync(of: folder.pki)
+    }
+}

@@ -1,0 +1,20 @@
+// Reads the ledger of a local cluster, or the copy on a host.
+
+import Crypto
+import Inventory
+import JSON
+import Linux
+import Planner
+
+extension Ledger {
+    /// Nil when the file is not a ledger.
+    static func load(_ path: String) throws(CommandFailure) -> Ledger? {
+        let bytes: [UInt8]
+        do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch {
+            throw CommandFailure(code: 1, text: "\(error)")
+        }
+        // Whatever is wrong inside, the file is not a ledger.
+        guard let json = try? JSONValue(parsing: bytes) else { return nil }
+        return Ledger(json)
+    }
+}
