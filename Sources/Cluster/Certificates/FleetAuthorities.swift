@@ -220,7 +220,7 @@ package struct FleetAuthorities {
         guard root.certificate.pathLength != 0 else {
             throw .library(
                 what: root.certificate.subject,
-                reason: "does not allow intermediate CAs (pathlen 0); remove the hosts that hold one from the inventory")
+                reason: "does not allow intermediate CAs (pathlen 0); do not configure any host to hold one")
         }
         // The name tells which authority it is, because one may replace another.
         let isOwn = AuthorityRole(rawValue: role.rawValue)?.settings(inventory).files == nil
