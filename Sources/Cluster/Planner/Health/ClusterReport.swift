@@ -393,3 +393,8 @@ package struct ClusterReport: Sendable, Equatable {
         return seconds >= 2 * 3_600 ? "\(seconds / 3_600) h" : "\(seconds / 60) min"
     }
 }
+
+extension Inventory {
+    /// The fsync latency above which a disk fails the DISK check: 2.5 times `storage.maxFsyncP99`, in nanoseconds.
+    package var syncTimeRefused: UInt64 { UInt64(clamping: syncTimeMax / 2 * 5) }
+}

@@ -349,8 +349,3 @@ package struct GateContext: Sendable, Equatable {
 extension Array {
     fileprivate subscript(safe index: Int) -> Element? { indices.contains(index) ? self[index] : nil }
 }
-
-extension Inventory {
-    /// In nanoseconds. A slower disk fails the gate, although the inventory asks for a faster one.
-    package var syncTimeRefused: UInt64 { UInt64(clamping: syncTimeMax / 2 * 5) }
-}

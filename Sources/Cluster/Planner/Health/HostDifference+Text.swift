@@ -1,0 +1,17 @@
+// Formats drift between a host and the inventory for status output.
+
+import Protobuf
+
+extension AgentPB.HostDifference {
+    /// The difference on one line. For a file it names the settings that differ, without their values.
+    package var sentence: String {
+        guard !lines.isEmpty else { return what }
+        var names: [String] = []
+        for line in lines {
+            let name = String(line.dropFirst(2).prefix { $0 != ":" && $0 != "=" })
+            if !names.contains(name) { names.append(name) }
+        }
+        let rest = names.count > 4 ? " and \(names.count - 4) more" : ""
+        return "\(what) has other settings: \(names.prefix(4).joined(separator: ", "))\(rest)"
+    }
+}
