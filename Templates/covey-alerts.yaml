@@ -45,15 +45,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.member }} of cluster {{ $labels.cluster }} is {{ $value }} entries behind."
-          remedy: "Look at its disk: covey preflight"
+          remedy: "Check its disk: covey preflight"
       - alert: CoveyMemberDiskSlow
-        # Two and a half times the usual storage.maxFsyncP99: from here on covey status says AT-RISK, and a leader hands over.
+        # Two and a half times the usual storage.maxFsyncP99: above this, covey status reports AT-RISK and a leader steps down.
         expr: covey_member_sync_seconds > 0.025
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The member of {{ $labels.cluster }} waits {{ $value }} s for the disk of {{ $labels.instance }}."
-          remedy: "Find what else writes there: covey doctor"
+          summary: "WAL fsync p99 of cluster {{ $labels.cluster }} on {{ $labels.instance }} is {{ $value }} s."
+          remedy: "Find out what else writes to that disk: covey doctor"
       - alert: CoveyMemberRestarts
         expr: increase(covey_member_restarts_total[15m]) > 3
         labels: {severity: warning}
@@ -61,7 +61,7 @@ groups:
           summary: "The member on {{ $labels.instance }} keeps crashing."
           remedy: "journalctl -u covey-server@{{ $labels.cluster }} -x"
       - alert: CoveyBackupMissed
-        # One that was due was not proven, or a target takes nothing.
+        # A scheduled backup was not verified, or a target is failing.
         expr: covey_member_trouble{trouble=~"backup.(missed|target)"} > 0
         for: 5m
         labels: {severity: warning}
@@ -76,48 +76,48 @@ groups:
           summary: "{{ $labels.instance }} reports that no backup of {{ $labels.cluster }} was verified for two intervals."
           remedy: "covey backup now shows the reason; journalctl -u covey-backup@{{ $labels.cluster }}"
       - alert: CoveyBackupOld
-        # By the clock alone: also when whatever takes and judges backups is gone. Two that were due, and half an hour to take one.
+        # Uses only the age, so it also fires if the backup worker is down. The threshold is two intervals plus 30 minutes.
         expr: min by (cluster) (covey_backup_age_seconds) > 2 * max by (cluster) (covey_backup_interval_seconds) + 1800
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The last verified backup of {{ $labels.cluster }} is {{ $value | humanizeDuration }} old."
           remedy: "covey status; covey backup now shows why there is no newer one"
-      - alert: CoveyMemberInDanger
+      - alert: CoveyMemberAtRisk
         expr: covey_member_trouble{trouble!~"backup.*"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is in danger: {{ $labels.trouble }}."
-          remedy: "covey status says what to do; journalctl -u covey-agent -x"
+          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is at risk: {{ $labels.trouble }}."
+          remedy: "covey status shows the remedy; journalctl -u covey-agent -x"
       - alert: CoveyMemberStopped
         expr: covey_member_running == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} does not run."
+          summary: "The member of {{ $labels.cluster }} on {{ $labels.instance }} is not running."
           remedy: "systemctl status covey-server@{{ $labels.cluster }}"
-      - alert: CoveyCertificateEnds
+      - alert: CoveyCertificateExpiring
         # A quarter of the usual 30 days.
         expr: min by (cluster, certificate, instance) (covey_certificate_seconds_left) < 7.5 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
+          summary: "The {{ $labels.certificate }} certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           remedy: "covey certs renew"
-      - alert: CoveyAgentCertificateEnds
+      - alert: CoveyAgentCertificateExpiring
         expr: covey_agent_certificate_seconds_left < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The agent's certificate on {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
+          summary: "The agent's certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           remedy: "covey enroll HOST"
       - alert: CoveyOperationStuck
         expr: max by (cluster) (covey_operation_open_seconds) > 3600
         labels: {severity: warning}
         annotations:
-          summary: "An operation on cluster {{ $labels.cluster }} has not ended for {{ $value | humanizeDuration }}."
+          summary: "An operation on cluster {{ $labels.cluster }} has been open for {{ $value | humanizeDuration }}."
           remedy: "covey op show; covey op resume or covey op abort"
       - alert: CoveyEpochConflict
-        # Hosts that were away learn the epoch with the next operation; while one is open all know it.
+        # Hosts that were offline learn the epoch with the next operation, so only compare while one is open.
         expr: max by (cluster) (covey_operation_open) == 1 and count by (cluster) (count_values by (cluster) ("epoch", covey_operation_epoch)) > 1
         for: 15m
         labels: {severity: warning}
@@ -130,19 +130,19 @@ groups:
         labels: {severity: info}
         annotations:
           summary: "Cluster {{ $labels.cluster }} differs from its inventory."
-          remedy: "covey status says what to change in the inventory; covey apply changes the cluster."
-      - alert: CoveyAgentBlind
+          remedy: "covey status shows the differences. Edit the inventory, or run covey apply."
+      - alert: CoveyAgentObservationStale
         expr: covey_cluster_observed_age_seconds > 120
         labels: {severity: warning}
         annotations:
-          summary: "The agent on {{ $labels.instance }} has not looked at cluster {{ $labels.cluster }} for {{ $value | humanizeDuration }}."
+          summary: "The agent on {{ $labels.instance }} has not polled cluster {{ $labels.cluster }} for {{ $value | humanizeDuration }}."
           remedy: "systemctl status covey-agent"
       - alert: CoveyPaused
         expr: max by (cluster) (covey_cluster_paused) == 1
         for: 1d
         labels: {severity: info}
         annotations:
-          summary: "Cluster {{ $labels.cluster }} has refused operations for a day."
+          summary: "Cluster {{ $labels.cluster }} has been paused for a day."
           remedy: "covey resume"
   - name: covey-members
     rules:
@@ -151,13 +151,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "99 of 100 syncs on {{ $labels.instance }} take up to {{ $value }} s."
+          summary: "WAL fsync p99 on {{ $labels.instance }} is {{ $value }} s."
           remedy: "Use a separate disk for the data."
       - alert: CoveyManyElections
         expr: increase(etcd_server_leader_changes_seen_total[15m]) >= 4
         labels: {severity: warning}
         annotations:
-          summary: "The leader has changed {{ $value }} times within a quarter of an hour."
+          summary: "The leader has changed {{ $value }} times in 15 minutes."
           remedy: "The cause is a slow disk, a lossy network, or a value of spec.tuning.election that is too short."
       - alert: CoveyStoreNearlyFull
         expr: etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.8
