@@ -22,7 +22,7 @@ spec:
     autoCompaction: {mode: periodic, retention: 8h}
   limits: {memoryMin: 2GiB, memoryMax: 12GiB}
   tls:
-    # Agents of two zones renew everybody's certificates.
+    # Agents in two zones renew the certificates of all hosts.
     peerCA: {key: {holders: [kv1, kv3]}}
     clientCA: {key: {holders: [kv1, kv3]}}
     leaf:

@@ -1,5 +1,5 @@
 # Put this file on three hosts as /etc/covey/inventory.yaml, and their agents create the cluster without an operator. Raise the
-# generation for every change. Holders issue the certificates (run once: covey ca distribute).
+# generation for every change. The issuer hosts issue the certificates (run once: covey ca distribute).
 metadata: {name: main, generation: 1}
 spec:
   hosts:

@@ -50,16 +50,16 @@ hours = {"cluster": "main", "time": [now - 60 * (count - number) for number in r
          "syncTime": [.002 + .001 * random.random() for _ in range(count)],
          "storeBytes": [60e6 + number * 6e4 for number in range(count)],
          "leaderChanges": [int(number == 200) for number in range(count)]}
-well = "Everything is well: all 3 members serve, and the cluster survives the loss of any one of them."
+well = "The cluster is healthy: all 3 members are serving, and the cluster survives the loss of any one of them."
 three = [member("kv1", "leader"), member("kv2"), member("kv3")]
 down = {"health": "unreachable", "reason": "connect https://10.0.0.2:2379: Connection refused", "ageSeconds": 14}
 examples = {
     "healthy": state("HEALTHY", well, three),
-    "killed": state("AT-RISK", "The cluster works, but is in danger: 2 of 3 members serve, and if one more fails, the cluster stops.",
+    "killed": state("AT-RISK", "The cluster is available but at risk: 2 of 3 members are serving, and if one more fails, the cluster stops.",
                     [three[0], member("kv2", **down), three[2]],
-                    ["1 of 3 voters are missing; 0 more may fail", f"kv2 does not answer: {down['reason']}"]),
+                    ["1 of 3 voters are missing; 0 more may fail", f"kv2 is unreachable: {down['reason']}"]),
     "replacement": state("HEALTHY", well, three + [member("kv4", "learner", lag=5200)], operation="members"),
-    "disk": state("AT-RISK", "The cluster works, but something endangers it: all 3 members serve now.", three[:2] + [member("kv3", diskFree=7e6)],
+    "disk": state("AT-RISK", "The cluster is available but at risk, although all 3 members are serving.", three[:2] + [member("kv3", diskFree=7e6)],
                   ["kv3: only 7 MiB free in /var/lib/covey/main: the member will stop when it runs out of space: free up disk space on kv3"]),
 }
 with Browser() as browser, tempfile.NamedTemporaryFile("w", suffix=".html") as file:

@@ -1,6 +1,5 @@
-// Stores the last day of a cluster's plots in a file of fixed size. There is a record every twenty seconds, at a place that follows
-// from its time, so records of the day before are overwritten. Reading skips records that are older, torn or foreign. The file is
-// never synced; after a power failure the plots have a gap.
+// Stores the last day of a cluster's plots in a fixed-size ring file. There is a record every twenty seconds, at an offset derived from its
+// time. Reading skips records that are stale, torn or invalid. The file is never synced; after a power failure the plots have a gap.
 
 import CLinux
 import Crypto

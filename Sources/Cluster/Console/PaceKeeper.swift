@@ -1,4 +1,4 @@
-// Asks members how busy they are: every twenty seconds for the plots, and more often while somebody looks at the page.
+// Samples the members' metrics: every twenty seconds for the plots, and more often while the status page is open.
 
 import Inventory
 import Linux
@@ -14,7 +14,7 @@ package struct PaceKeeper: Sendable {
     /// `file`: nil to save nothing.
     package init(_ file: PaceFile?) { self.file = file }
 
-    /// Members that do not answer are missing from the result.
+    /// Unreachable members are missing from the result.
     package static func ask(_ hosts: [Inventory.Host], _ gateway: Gateway) async -> [String: MemberCounts] {
         let counts = await hosts.sideBySide { host -> (String, MemberCounts?) in
             guard case .success(let page) = await gateway.ask(host.address, host.clientPort, "/metrics"), page.status == 200 else {

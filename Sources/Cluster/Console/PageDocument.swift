@@ -1,4 +1,4 @@
-// One cluster as the page shows it. The verdict and the advice are the report of `covey status`, so the two cannot differ.
+// One cluster as the status page shows it. Health and advice come from the report of `covey status`, so the two cannot differ.
 
 import JSON
 import Planner
@@ -8,18 +8,18 @@ import Protobuf
 package struct PageDocument: Sendable, Equatable {
     package var report: ClusterReport
     package var paces: [String: MemberPace] = [:]
-    /// Where most was written in the last hour, and what grew.
+    /// The key prefixes with the most writes and growth in the last hour.
     package var prefixes: [BusyPrefix] = []
     /// Why `prefixes` is empty.
     package private(set) var prefixesNotice: String?
     package var operation: AgentPB.Operation?
     /// The newest records of the audit logs, oldest first.
     package var audit: [JSONValue] = []
-    /// The program that serves the page: `covey up` or the agent of a host.
+    /// What serves the page: `covey up` or the agent of a host.
     package var source: String
     /// The age of the last verified backup in seconds; nil when no backups are taken.
     package var backupAge: Int64?
-    /// The words of the host whose agent serves the page.
+    /// The findings about the host whose agent serves the page.
     package var words: HostWords?
 
     package static let auditMax = 200

@@ -1,8 +1,8 @@
-// Decides who may see the status page, before anything else is done for a request.
+// Authorizes every request for the status page. There are three modes:
 //
-//     from this machine     everybody, by a name of this machine only: a web page elsewhere that has its own name lead here gets nothing
-//     by a link             whoever opens it first; that browser may stay, nobody else comes in by it
-//     over the network      who shows a certificate, if the host knows them
+//     local          any client, but only with a loopback Host header, which prevents DNS rebinding
+//     link           the first browser to open a one-time link, which then gets a session cookie
+//     certificate    clients with a certificate that the host accepts
 
 import Crypto
 import HTTP1
@@ -21,7 +21,7 @@ package final class PageGate {
     enum Verdict: Equatable {
         case enter
         case refused(Int, String)
-        /// The browser came by the link. From now on it shows this cookie.
+        /// The browser opened the one-time link. It authenticates with this cookie from now on.
         case welcome(cookie: String)
     }
 
@@ -52,7 +52,7 @@ package final class PageGate {
     func judge(_ request: HTTPRequest, _ peer: PeerIdentity, now: UInt64) -> Verdict {
         if case .certificate(let objection) = rule { return objection(peer).map { .refused(403, $0) } ?? .enter }
         guard let host = request.header("host"), Self.isThisMachine(host) else {
-            return .refused(421, "this page is for this machine; open it as http://127.0.0.1:\(port)/")
+            return .refused(421, "this page is only served locally; open it as http://127.0.0.1:\(port)/")
         }
         guard case .link = rule else { return .enter }
         if let session, ConstantTime.equal(session, cookie(request)) { return .enter }
@@ -61,7 +61,7 @@ package final class PageGate {
         }
         guard let wanted = ticket, now &- madeAt < Self.linkSeconds * 1_000_000_000,
             ConstantTime.equal(wanted, Array((request.queryValues("ticket").first ?? "").utf8))
-        else { return .refused(403, "this link has been used or is too old; `covey ui` prints a new one") }
+        else { return .refused(403, "this link has already been used or has expired; `covey ui` prints a new one") }
         ticket = nil
         let made = Hexadecimal.encode(SecureRandom.bytes(24))
         session = Array(made.utf8)

@@ -1,9 +1,9 @@
-// Serves the status page, and sends its content by server-sent events whenever it changes. Requests can only read. While nobody has
-// the page open (`isWatched`), nobody need collect data for it.
+// Serves the read-only status page, and pushes updates as server-sent events. The caller needs to collect data only while a browser
+// has the page open (`isWatched`).
 //
 //     GET /              the page
-//     GET /events        what is known now, the points of the plots, and from then on each change
-//     GET /status.json   what is known now, for programs
+//     GET /events        the current state and the plot history, followed by each change
+//     GET /status.json   the current state, for scripts
 
 import HTTP1
 import JSON
@@ -15,11 +15,11 @@ import Transport
 
 // Used on the loop's thread only.
 package final class PageServer {
-    /// Further browsers have to wait for a free connection.
+    /// Additional browsers have to wait for a free connection.
     private static let connectionsMax = 64
-    /// A browser that does not read misses the states in between, and is shown the next one.
+    /// Above this many queued bytes, a slow browser skips updates until it catches up.
     private static let waitingMax = 1 << 20
-    /// Proxies and browsers close connections on which nothing is sent.
+    /// The keep-alive interval. Proxies and browsers close idle connections.
     private static let silence: UInt64 = 10_000_000_000
 
     private let loop: EventLoop
@@ -30,7 +30,6 @@ package final class PageServer {
     private var state: [UInt8]
     private var plots: [String: [ClusterPace]] = [:]
 
-    /// `title`: of the tab, until more is known.
     package init(_ loop: EventLoop) {
         self.loop = loop
         var limits = GRPCServer.Limits()
@@ -62,10 +61,10 @@ package final class PageServer {
         server.closeAll()
     }
 
-    /// Whether anybody has the page open.
+    /// Whether any browser has the page open.
     package var isWatched: Bool { !viewers.isEmpty }
 
-    // MARK: What is shown
+    // MARK: Content
 
     package func show(_ clusters: [PageDocument]) {
         let text = Array(JSONValue.object([.init("clusters", .array(clusters.map(\.json)))]).text().utf8)
@@ -100,7 +99,7 @@ package final class PageServer {
         return Array(json.text().utf8)
     }
 
-    // MARK: Answers
+    // MARK: Responses
 
     private final class Viewer: CallObserver {
         let call: Call
@@ -123,7 +122,7 @@ package final class PageServer {
             return server.respond(call, status: 303, headers: headers, body: [])
         case .enter: break
         }
-        guard request.method == "GET" || request.method == "HEAD" else { return refuse(call, 405, "this page can only be read") }
+        guard request.method == "GET" || request.method == "HEAD" else { return refuse(call, 405, "this page is read-only") }
         switch request.path {
         case "/": server.respond(call, status: 200, headers: PageText.common + PageText.headers, body: PageText.html)
         case "/status.json":
@@ -131,7 +130,7 @@ package final class PageServer {
         case "/events" where request.method == "GET": follow(call)
         // The link was opened before, by this same browser.
         case PageGate.linkPath: server.respond(call, status: 303, headers: PageText.common + [(name: "Location", value: "/")], body: [])
-        default: refuse(call, 404, "the pages here are /, /events and /status.json")
+        default: refuse(call, 404, "not found; the available paths are /, /events and /status.json")
         }
     }
 

@@ -17,7 +17,7 @@ enum PageText {
         ("Content-Type", "text/html; charset=utf-8"), ("Content-Security-Policy", policy),
     ]
 
-    /// The headers of all answers.
+    /// The headers of all responses.
     static let common: [(name: String, value: String)] = [
         ("Cache-Control", "no-store"), ("X-Content-Type-Options", "nosniff"), ("Referrer-Policy", "no-referrer"),
         ("X-Frame-Options", "DENY"), ("Cross-Origin-Resource-Policy", "same-origin"),

@@ -1,14 +1,14 @@
-// The backup settings of an inventory: where backups go, when they are taken, who can open them, and how long they are kept.
+// The backup settings of an inventory: targets, schedule, encryption recipients and retention.
 
 import BackupModel
 import CLI
 
 package struct BackupOrder: Sendable, Equatable {
     package var targets: [TargetSettings]
-    /// The keys (`age1...`) to which backups are sealed. Without any, everybody who can read the target can read the backups.
+    /// The public keys (`age1...`) to which backups are encrypted. Without any, anyone who can read the target can read the backups.
     package var recipients: [String]
     package var schedule: Schedule
-    /// The time between two files with changes; 0 when changes are not sent.
+    /// The interval between change segments; 0 if continuous backup is off.
     package var changesSeconds: Int64
     package var rateBytesMax: Int64
     package var retention: Retention
@@ -66,7 +66,7 @@ extension Inventory {
             for key in ["endpoint", "region", "trustedCA", "objectLock"] {
                 guard let place = isGiven("targets.\(target.name).\(key)") else { continue }
                 found.append(
-                    Problem(at: place, "\(path).targets.\(target.name).\(key)", "goes with a bucket (s3://) only", remedy: "leave it out"))
+                    Problem(at: place, "\(path).targets.\(target.name).\(key)", "applies only to s3:// targets", remedy: "leave it out"))
             }
         }
         return found

@@ -9,7 +9,7 @@ extension Inventory {
     }
 
     private func place(_ path: String) -> Place {
-        // If the key itself was not written, the place of the nearest group above it is used.
+        // If the key is not in the file, use the position of its nearest parent.
         var parts = path.split(separator: ".")
         while !parts.isEmpty {
             if let place = resolved.find(parts.joined(separator: "."))?.place { return place }
@@ -34,8 +34,8 @@ extension Inventory {
             if AddressText.isWildcard(host.address) {
                 found.append(
                     problem(
-                        path, "\(host.address) is not an address that others can reach",
-                        "give the host's own; see spec.network.listen"))
+                        path, "\(host.address) is a wildcard address that other hosts cannot connect to",
+                        "use the host's own address, and spec.network.listen for the listen address"))
             } else if supervisor == .systemd && hosts.count > 1 && AddressText.isLoopback(host.address) {
                 found.append(
                     problem(
@@ -44,7 +44,7 @@ extension Inventory {
             }
             let key = host.address.lowercased()
             if let other = first[key], supervisor == .systemd {
-                found.append(problem(path, "\(host.address) is the address of \(other) too", "each host has its own"))
+                found.append(problem(path, "\(host.address) is also the address of \(other)", "each host needs a unique address"))
             }
             first[key] = first[key] ?? host.name
         }
@@ -68,11 +68,11 @@ extension Inventory {
                 if let other = taken[key] {
                     found.append(
                         problem(
-                            "spec.hosts.\(host.name).\(kind)", "port \(port) on \(host.address) is \(other) too",
-                            "give each its own: client, peer and metrics of a host, and of hosts that share an address")
+                            "spec.hosts.\(host.name).\(kind)", "port \(port) on \(host.address) is also the \(other)",
+                            "client, peer and metrics ports must be unique per address")
                     )
                 }
-                taken[key] = taken[key] ?? "\(kind) of \(host.name)"
+                taken[key] = taken[key] ?? "\(kind) port of \(host.name)"
             }
         }
         return found
@@ -86,13 +86,13 @@ extension Inventory {
         if count > 7 {
             return [
                 problem(
-                    "spec.hosts", "\(count) voters are more than seven", "use 3 or 5: each write waits for a majority")
+                    "spec.hosts", "\(count) voters exceed the limit of seven", "use 3 or 5: each write waits for a majority")
             ]
         }
         if count % 2 == 0 && !resolved.flag("spec.policy.evenVoters") {
             return [
                 problem(
-                    "spec.hosts", "\(count) voters tolerate \(tolerance) failures, as \(count - 1) do",
+                    "spec.hosts", "\(count) voters tolerate \(tolerance) failures, no more than \(count - 1) would",
                     "use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true")
             ]
         }
@@ -109,7 +109,7 @@ extension Inventory {
         for host in zoned { counts[host.zone ?? "", default: 0] += 1 }
         return counts.sorted { $0.key < $1.key }.compactMap { zone, count in
             guard count > tolerance, counts.count > 1 else { return nil }
-            let text = "zone \(zone) has \(count) of \(voters.count) voters: the cluster stops with it"
+            let text = "zone \(zone) has \(count) of \(voters.count) voters: losing the zone loses quorum"
             return warning("spec.hosts", text, "spread voters so that no zone has more than \(tolerance)")
         }
     }
@@ -144,8 +144,8 @@ extension Inventory {
     private func sizes() -> [Problem] {
         guard quotaBytes > 8 << 30 else { return [] }
         let text =
-            "\(SizeText.format(quotaBytes)) is more than 8GiB: a member that joins or is restored takes long"
-        return [warning("spec.storage.quota", text, "split what is stored, or accept it")]
+            "\(SizeText.format(quotaBytes)) is more than 8GiB: adding or restoring a member will be slow"
+        return [warning("spec.storage.quota", text, "split the data across clusters, or ignore this warning")]
     }
 
     private func certificates() -> [Problem] {
@@ -162,11 +162,11 @@ extension Inventory {
             found += holders(authority.holders, "spec.tls.\(name).key.holders")
             found += files(authority, "spec.tls.\(name)") + leaves(authority, "spec.tls.\(name)")
             if authority.isNone && !authority.holders.isEmpty {
-                found.append(problem("spec.tls.\(name).key.holders", "with mode none there is no authority to hold", "leave them out"))
+                found.append(problem("spec.tls.\(name).key.holders", "mode none has no CA", "leave them out"))
             }
         }
         if let open = openTraffic {
-            found.append(warning("spec.tls", open, "keep its ports in a network of their own: docs/operations/moving.md"))
+            found.append(warning("spec.tls", open, "keep the ports on an isolated network: docs/operations/moving.md"))
         }
         for name in extraNames.keys.sorted() where !hosts.contains(where: { $0.name == name }) {
             found.append(
@@ -184,7 +184,7 @@ extension Inventory {
                 return problem(path, "mode files needs \(key)", "give the path on the operator's machine")
             }
             if authority.files == nil && isGiven {
-                return problem("\(path).\(key)", "goes with mode files only", "write mode: files, or leave it out")
+                return problem("\(path).\(key)", "applies only to mode files", "write mode: files, or leave it out")
             }
             return nil
         }
@@ -194,14 +194,14 @@ extension Inventory {
         var found: [Problem] = []
         let isGiven = resolved.find("\(path).folder")?.isAbsent == false
         if authority.leaves != nil && !isGiven {
-            found.append(problem(path, "mode leaves needs folder", "give the folder that has the certificates on each host"))
+            found.append(problem(path, "mode leaves needs folder", "give the directory that contains the certificates on each host"))
         }
         if authority.leaves == nil && isGiven {
-            found.append(problem("\(path).folder", "goes with mode leaves only", "write mode: leaves, or leave it out"))
+            found.append(problem("\(path).folder", "applies only to mode leaves", "write mode: leaves, or leave it out"))
         }
         if authority.leaves != nil && !authority.holders.isEmpty {
             found.append(
-                problem("\(path).key.holders", "Covey does not have the key of that authority, so no host can hold it", "leave them out"))
+                problem("\(path).key.holders", "Covey does not have this CA's key, so it cannot create intermediate CAs", "leave them out"))
         }
         return found
     }
@@ -210,7 +210,7 @@ extension Inventory {
         var found: [Problem] = []
         var seen: Set<String> = []
         for name in names {
-            if !seen.insert(name).inserted { found.append(problem(path, "names \(name) twice", "once is enough")) }
+            if !seen.insert(name).inserted { found.append(problem(path, "names \(name) twice", "remove the duplicate")) }
             if !hosts.contains(where: { $0.name == name }) {
                 found.append(
                     problem(path, "there is no host \(name)", "hosts: " + hosts.map(\.name).joined(separator: ", ")))
@@ -221,7 +221,7 @@ extension Inventory {
 
     private func listening() -> [Problem] {
         guard let listenAddress, !AddressText.isIP(listenAddress) else { return [] }
-        return [problem("spec.network.listen", "\(listenAddress) is a name", "give an IP address to listen on")]
+        return [problem("spec.network.listen", "\(listenAddress) is a host name", "give an IP address to listen on")]
     }
 
     /// Settings that not every etcd supports cause a warning instead of being ignored silently.
@@ -229,7 +229,7 @@ extension Inventory {
         func isGiven(_ path: String) -> Bool { resolved.find(path)?.place != nil }
         guard engine.program != nil else {
             guard isGiven("spec.server.program") else { return [] }
-            let remedy = "write engine: etcd, or keep it for the way back: covey migrate --to etcd"
+            let remedy = "write engine: etcd, or keep it for migrating back: covey migrate --to etcd"
             return [warning("spec.server.program", "has no effect while the engine is covey", remedy)]
         }
         let all = [
@@ -245,9 +245,9 @@ extension Inventory {
             guard let unit = host.unit else { return nil }
             let path = "spec.hosts.\(host.name).unit"
             if supervisor == .processes {
-                return problem(path, "\(unit) is a service of systemd, which does not run these members", "leave it out")
+                return problem(path, "\(unit) is a systemd service, but the supervisor is processes", "leave it out")
             }
-            if unit.hasPrefix("covey-") { return problem(path, "\(unit) is one of Covey's own", "leave it out") }
+            if unit.hasPrefix("covey-") { return problem(path, "\(unit) is one of Covey's own units", "leave it out") }
             return nil
         }
     }
@@ -255,7 +255,7 @@ extension Inventory {
     private func accesses() -> [Problem] {
         guard accessLog == nil else { return [] }
         return ["spec.server.accessLogPrefixes", "spec.server.accessLogTo"].filter { resolved.find($0)?.place != nil }.map {
-            problem($0, "has no effect without accessLog", "say accessLog: writes, reads or all, or leave it out")
+            problem($0, "has no effect without accessLog", "set accessLog: writes, reads or all, or leave it out")
         }
     }
 
@@ -268,20 +268,20 @@ extension Inventory {
             ] where isGiven {
                 found.append(
                     warning(
-                        "\(path).\(key)", "has no effect without file: hosts run what root has installed there",
+                        "\(path).\(key)", "has no effect without file: hosts run their installed package",
                         "give spec.server.artifact.file, or leave it out"))
             }
         } else if artifact.allowsUnsigned {
             found.append(
                 warning(
-                    "\(path).allowUnsigned", "allows unsigned programs to run",
-                    "sign them: covey artifact sign PROGRAM --key KEY"))
+                    "\(path).allowUnsigned", "allows unsigned releases to run",
+                    "sign them: covey artifact sign BINARY --key KEY"))
         }
         if engine.program != nil && artifact.file == nil && (artifact.sha256 != nil || version != nil) {
             found.append(
                 warning(
                     artifact.sha256 != nil ? "\(path).sha256" : "spec.server.version",
-                    "has no effect: with engine etcd and no file, hosts run what is installed there",
+                    "has no effect: with engine etcd and no file, hosts run their installed etcd",
                     "give spec.server.artifact.file, or leave it out"))
         }
         return found
@@ -291,18 +291,18 @@ extension Inventory {
         var found: [Problem] = []
         if ["versions", "quarantine"].contains(name) {
             found.append(
-                problem("metadata.name", "\(name) is the name of a folder next to the clusters' data", "choose another name"))
+                problem("metadata.name", "\(name) is reserved for a directory next to the clusters' data", "choose another name"))
         }
         if let walDirectory, walDirectory == dataDirectory {
             found.append(
-                problem("spec.storage.walDir", "is the data folder", "leave it out, or give a folder on another disk"))
+                problem("spec.storage.walDir", "is the same as the data directory", "leave it out, or give a directory on another disk"))
         }
         if supervisor == .processes {
             for name in ["dataDir", "walDir"] where resolved.find("spec.storage.\(name)")?.isAbsent == false {
                 found.append(
                     problem(
-                        "spec.storage.\(name)", "does not go with supervisor processes",
-                        "leave it out: `covey up --state-dir` says where"))
+                        "spec.storage.\(name)", "cannot be used with supervisor processes",
+                        "leave it out, and use `covey up --state-dir`"))
             }
         }
         return found

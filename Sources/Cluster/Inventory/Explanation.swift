@@ -60,11 +60,11 @@ package struct Explanation: Sendable, Equatable {
                 let place = followed.place.map { "\(file):\($0.line):\($0.column)" } ?? "its default"
                 lines.append(("set by", "\(follows), which is set by \(place)"))
             } else {
-                lines.append(("set by", setting.isRequired ? "nobody" : "default"))
+                lines.append(("set by", setting.isRequired ? "not set" : "default"))
             }
         }
         if !setting.becomes.isEmpty { lines.append(("becomes", setting.becomes)) }
-        if setting.isPending { lines.append(("note", "checked and kept, but nothing in this version acts on it")) }
+        if setting.isPending { lines.append(("note", "validated, but has no effect in this version")) }
         return Explanation(path: path, value: shown, lines: lines)
     }
 

@@ -1,11 +1,11 @@
-// Programs that the user wants to run before or after the steps of an operation.
+// Commands that the user configures to run before or after the steps of an operation.
 
 import CLI
 
 package struct Hooks: Sendable, Equatable {
     package enum Moment: String, Sendable, CaseIterable { case beforeStep, afterStep, onFailure }
 
-    /// The program and its arguments, or a single text for a shell.
+    /// The executable and its arguments, or a command line for a shell.
     private var words: [Moment: [String]] = [:]
     private var usesShell = false
     package private(set) var timeoutSeconds: Int64 = 30
@@ -18,7 +18,7 @@ package struct Hooks: Sendable, Equatable {
 
     package var isEmpty: Bool { Moment.allCases.allSatisfy { command($0) == nil } }
 
-    /// Nil when no hook is configured for this moment.
+    /// Nil if no hook is configured for this event.
     package func command(_ moment: Moment) -> [String]? {
         guard let own = words[moment], !own.isEmpty else { return nil }
         return usesShell ? ["/bin/sh", "-c", own.joined(separator: " ")] : own

@@ -1,5 +1,5 @@
-// Describes what a cluster should be: hosts, ports, sizes, times, certificates. People write it as YAML. Here it is a checked value
-// in which every key has its value. The smallest inventory has a name and three hosts:
+// The desired state of a cluster: hosts, ports, sizes, timeouts, certificates. Users write it as YAML; this is the validated form with all
+// defaults filled in. The smallest inventory has a name and three hosts:
 //
 //     metadata: {name: main}
 //     spec:
@@ -16,10 +16,10 @@ import Primitives
 package struct Inventory: Sendable, Equatable {
     package enum Supervisor: String, Sendable { case systemd, processes }
 
-    /// The program that the members run.
+    /// The server implementation that the members run.
     package enum Engine: Sendable, Equatable {
         case covey
-        /// Upstream's etcd, with the path of its program.
+        /// Upstream etcd, with the path of its binary.
         case etcd(String)
 
         package var program: String? { if case .etcd(let path) = self { path } else { nil } }
@@ -35,11 +35,11 @@ package struct Inventory: Sendable, Equatable {
         package var clientPort: Int
         package var peerPort: Int
         package var metricsPort: Int
-        /// Of a member somebody else has set up, as written; see `foreignUnit`.
+        /// The systemd unit of an adopted member, as written in the file; see `foreignUnit`.
         package var unit: String?
         package var place: Place
 
-        /// Services that run more than this member: static pods, k0s, containers. Such a member is watched, and never stopped.
+        /// Services that run more than this member: static pods, k0s, containers. Such a member is monitored but never stopped.
         package static let sharedUnits: Set<String> = [
             "containerd.service", "crio.service", "docker.service", "k0scontroller.service", "kubelet.service", "rke2-server.service",
         ]
@@ -53,7 +53,7 @@ package struct Inventory: Sendable, Equatable {
         package var peerURL: String { url(peersUseTLS, peerPort) }
         private func url(_ isTLS: Bool, _ port: Int) -> String { "\(isTLS ? "https" : "http")://\(AddressText.inURL(address)):\(port)" }
 
-        /// Describes a host that is no longer in any inventory by what a ledger or a member list says about it.
+        /// Describes a host that is no longer in the inventory, from a ledger or a member list.
         package init(name: String, address: String, clientPort: Int, peerPort: Int) {
             self.name = name
             self.address = address
@@ -65,7 +65,7 @@ package struct Inventory: Sendable, Equatable {
         }
     }
 
-    /// The program that members run, and how to check that it is genuine.
+    /// The release that members run, and how to verify it.
     package struct Artifact: Sendable, Equatable {
         /// The file on the operator's machine; nil when each host uses its own package.
         package var file: String?
@@ -85,7 +85,7 @@ package struct Inventory: Sendable, Equatable {
         case revisions(Int64)
     }
 
-    /// Who asked for which keys.
+    /// The settings of the access log, which records who accessed which keys.
     package struct AccessLog: Sendable, Equatable {
         package var calls: String
         /// Comma separated; nil: all keys.
@@ -96,13 +96,13 @@ package struct Inventory: Sendable, Equatable {
     package struct Authority: Sendable, Equatable {
         /// The lifetime in nanoseconds, like all durations here.
         package var lifetime: Int64
-        /// The hosts that issue certificates in its name, in the order in which they are asked.
+        /// The hosts with an intermediate CA, in the order in which they are tried.
         package var holders: [String] = []
-        /// The certificate and key of an external authority, on the operator's machine.
+        /// The certificate and key of an existing CA, on the operator's machine.
         package var files: Files?
-        /// The folder on each host where somebody else puts the finished certificates.
+        /// The directory on each host that contains externally issued certificates.
         package var leaves: String?
-        /// This side speaks without TLS, so there is no authority, and nobody is known by a certificate.
+        /// TLS is off for this role, so there is no CA and no certificate authentication.
         package var isNone = false
 
         package struct Files: Sendable, Equatable {
@@ -112,23 +112,23 @@ package struct Inventory: Sendable, Equatable {
     }
 
     package var name: String
-    /// The generation written in the file; zero when the ledger counts instead.
+    /// The generation in the file; 0 if the ledger numbers the generations instead.
     package var generation: Int64
     package var supervisor: Supervisor
     package var engine: Engine
     /// The required version; nil for any.
     package var version: String?
     package var artifact: Artifact
-    /// Nil: nothing is recorded.
+    /// Nil if the access log is off.
     package var accessLog: AccessLog?
-    /// By name.
+    /// Sorted by name.
     package var hosts: [Host]
     /// Nil when each host listens on its own address.
     package var listenAddress: String?
     package var dataDirectory: String
     package var walDirectory: String?
     package var quotaBytes: Int64
-    /// The longest time for a sync that still counts as healthy.
+    /// The highest p99 fsync latency that counts as healthy.
     package var syncTimeMax: Int64
     package var heartbeat: Int64
     package var election: Int64
@@ -154,21 +154,21 @@ package struct Inventory: Sendable, Equatable {
     package var logLevel: String
     package var logFormat: String
     package var minimumTolerance: Int
-    /// How long there must have been no unrequested election before members may change, in nanoseconds.
+    /// The quiet period after an unplanned election before the membership may change, in nanoseconds.
     package var quietTime: Int64
     package var movesLeaderOffSlowDisk: Bool
     package var hooks: Hooks
-    /// Nil: there are no backups, and every status says so.
+    /// Nil if no backups are configured, which `covey status` points out.
     package var backup: BackupOrder?
 
-    /// All settings with their defaults and places, from which keys are explained.
+    /// All settings with their defaults and source positions, for `--explain`.
     package let resolved: Resolved
     package let digest: InventoryDigest
 
-    /// Upstream's program, when the hosts use an installed one.
+    /// The path of upstream etcd, if the hosts use an installed one.
     package var installedProgram: String? { artifact.file == nil ? engine.program : nil }
 
-    /// The service that runs this host's member and that somebody else has written: nothing is rendered for it. Nil: one of ours.
+    /// The existing unit that runs this host's adopted member, for which Covey renders nothing; nil if Covey's own unit runs it.
     package func foreignUnit(of host: String) -> String? {
         engine.program == nil ? nil : hosts.first { $0.name == host }?.unit
     }
@@ -315,7 +315,7 @@ extension Inventory.Authority {
 }
 
 extension Inventory.Compaction {
-    /// The cross checks report a retention that does not fit its mode, because they know its place.
+    /// The cross checks report a retention that does not fit its mode, because they know its source position.
     fileprivate init(mode: String, _ retention: String) {
         switch mode {
         case "periodic": self = .periodic(DurationText.parse(retention) ?? 0)

@@ -1,16 +1,16 @@
-// A cluster without TLS, as many small clusters of etcd are (spec.tls.clientCA and peerCA have the mode `none`). It is looked after like
-// any other. Whoever looks at it is told each time, in these words.
+// The warning for a cluster without TLS (mode `none` in spec.tls.clientCA or peerCA), which is common among small etcd clusters. Covey
+// manages it like any other, and shows this warning in every status.
 
 extension Inventory {
-    /// What is not encrypted, and what follows; nil for a cluster with TLS.
+    /// Which traffic is unprotected; nil if TLS is on for both clients and peers.
     package var openTraffic: String? {
         switch (clientCA.isNone, peerCA.isNone) {
         case (false, false): nil
-        case (true, true): "its traffic is not encrypted, and whoever reaches its ports is let in (spec.tls: mode none)"
+        case (true, true): "traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none)"
         case (true, false):
-            "its clients' traffic is not encrypted, and whoever reaches their port is let in (spec.tls.clientCA: mode none)"
+            "client traffic is not encrypted, and anyone who can reach the client port can connect (spec.tls.clientCA: mode none)"
         case (false, true):
-            "traffic between its members is not encrypted, and whoever reaches their port is let in (spec.tls.peerCA: mode none)"
+            "peer traffic is not encrypted, and anyone who can reach the peer port can connect (spec.tls.peerCA: mode none)"
         }
     }
 }

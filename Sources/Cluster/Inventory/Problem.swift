@@ -1,5 +1,5 @@
-// One mistake in an inventory: its place, the key, what is wrong, and what would be right. All mistakes of a file are reported at
-// once, in the order of its lines.
+// An error or warning in an inventory: its position, the key, what is wrong, and the remedy. All problems of a file are reported at once,
+// in line order.
 
 package struct Problem: Error, Sendable, Equatable {
     package enum Severity: Sendable, Equatable { case error, warning }

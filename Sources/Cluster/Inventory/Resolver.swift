@@ -51,7 +51,7 @@ struct Resolver {
         }
         if isGiven && setting.isPending && setting.shape.settings == nil {
             problems.append(
-                Problem(.warning, at: node?.place ?? place, path, "is kept, but nothing in this version acts on it"))
+                Problem(.warning, at: node?.place ?? place, path, "has no effect in this version"))
         }
         if isGiven || setting.shape.settings != nil { return resolve(node, setting.shape, at: path, place: place) }
         if case .table = setting.shape { return Resolved(.table([]), .defaults) }
@@ -169,8 +169,8 @@ struct Resolver {
         }
         if looksSecret(text) {
             complain(
-                node.place, path, "holds what looks like a secret",
-                "an inventory holds no secrets, it is meant to be shared")
+                node.place, path, "appears to contain a secret",
+                "an inventory is meant to be shared and must not contain secrets")
             return Resolved(.absent, .file(node.place))
         }
         guard let content = read(text, plain, shape) else {
@@ -205,7 +205,7 @@ struct Resolver {
     private func article(_ shape: Shape) -> String {
         switch shape {
         case .text(let rule): (rule.name == "address" ? "an " : rule.name == "text" ? "" : "a ") + rule.name
-        case .choice: "one of the words"
+        case .choice: "a valid choice"
         case .flag: "true or false"
         case .integer: "a number in range"
         case .size: "a size in range, such as 8GiB"

@@ -13,14 +13,14 @@ package enum Schema {
             "metadata",
             .record([
                 Setting(
-                    "name", .text(.name), required: true, becomes: "folders, units, certificates",
+                    "name", .text(.name), required: true, becomes: "directory names, unit names, certificates",
                     "The cluster's name, unique among the clusters of a host."),
                 Setting(
                     "generation", .integer(0...Int64.max), default: "0",
-                    "A number that only grows: an inventory older than the one in effect is refused. With 0 the ledger counts."
+                    "Raise this with every change: an inventory older than the one in effect is refused. With 0, this check is off."
                 ),
-            ]), required: true, "Which cluster this is."),
-        Setting("spec", .record(spec), required: true, "What the cluster should be."),
+            ]), required: true, "The cluster's name and the inventory's generation."),
+        Setting("spec", .record(spec), required: true, "The desired state of the cluster."),
     ]
 
     package static let version = "covey/v1"
@@ -28,70 +28,70 @@ package enum Schema {
     private static let spec: [Setting] = [
         Setting(
             "supervisor", .choice(["systemd", "processes"]), default: "systemd",
-            "Who runs the members: systemd on hosts of their own, or `covey up` as processes on this one."),
-        Setting("server", .record(server), "The program that runs."),
+            "What runs the members: systemd on separate hosts, or `covey up` as local processes."),
+        Setting("server", .record(server), "The server that the members run."),
         Setting(
             "hosts", .table(key: .name, .short("address", host), count: 1...64), required: true,
-            "The hosts by name; their order has no meaning. A value that is only an address is short for the group."),
-        Setting("network", .record(network), "Ports and addresses, for every host without its own."),
-        Setting("storage", .record(storage), "Where data is kept, and how much."),
+            "The hosts by name, in any order. `NAME: ADDRESS` is short for `NAME: {address: ADDRESS}`."),
+        Setting("network", .record(network), "Default ports and listen address for all hosts."),
+        Setting("storage", .record(storage), "Data directories, storage quota and disk latency limit."),
         Setting("tuning", .record(tuning), "Intervals and limits of the server."),
-        Setting("limits", .record(limits), "How much of the machine the server may use."),
+        Setting("limits", .record(limits), "Resource limits of the server."),
         Setting(
-            "tls", .record(tls), "Certificates. There is TLS in both directions, for clients and for peers, unless a mode says `none`."),
-        Setting("log", .record(log), "What the server logs."),
-        Setting("backup", .record(backup), "Backups, each verified by a trial restore."),
-        Setting("maintenance", .record(maintenance), pending: true, "When expensive work may be done."),
-        Setting("policy", .record(policy), "What may happen without a question."),
+            "tls", .record(tls), "CAs and certificates. Clients and peers use mutual TLS unless their mode is `none`."),
+        Setting("log", .record(log), "Log level and format of the server."),
+        Setting("backup", .record(backup), "Backups and point-in-time recovery. Each backup is verified by a test restore."),
+        Setting("maintenance", .record(maintenance), pending: true, "Maintenance windows and tasks."),
+        Setting("policy", .record(policy), "Safety limits and automatic actions."),
         Setting(
             "hooks", .record(hooks),
-            "Programs to run before and after the steps of an operation, on the machine where its command was typed."),
+            "Commands to run before and after each step of an operation, on the machine that started it."),
     ]
 
     private static let server: [Setting] = [
         Setting(
             "engine", .choice(["covey", "etcd"]), default: "covey", becomes: "ExecStart=",
             """
-            The server that the members run: the bundled one, or upstream etcd 3.4 to 3.7 as installed on the hosts. To change it member \
-            by member: `covey migrate --to`.
+            The server that the members run: Covey's own, or upstream etcd 3.4 to 3.7 as installed on the hosts. To change it with \
+            a rolling migration: `covey migrate --to`.
             """),
         Setting(
             "program", .text(.path), follows: "/usr/bin/etcd, for engine etcd", becomes: "ExecStart=",
-            "Where upstream's program is, on every host."),
+            "The path of the upstream etcd binary on every host."),
         Setting(
-            "version", .text(.any), follows: "what the artifact, or the package on the hosts, is",
-            becomes: "a condition of every version slot that is installed",
-            "The version to run. A program of another version is refused."),
+            "version", .text(.any), follows: "the version of the artifact, or of the hosts' package",
+            becomes: "a check before a release is installed",
+            "The version to run. A release with another version is refused."),
         Setting(
             "channel", .choice(["stable", "testing"]), default: "stable", pending: true, "Where new versions come from."
         ),
-        // Without defaults, so that inventories that do not name them keep their digest.
+        // These have no defaults, so that inventories that omit them keep their digest.
         Setting(
             "accessLog", .choice(["writes", "reads", "all"]), becomes: "--access-log-calls",
-            "Record who asked for which keys, never their values: which calls. Without it nothing is recorded. See: covey who."),
+            "Which requests the access log records: the client and the keys, never the values. Off if unset. See: covey who."),
         Setting(
             "accessLogPrefixes", .text(keyPrefixes), follows: "all keys", becomes: "--access-log-prefixes",
-            "Prefixes of the keys the access log is about, comma separated."),
+            "Limits the access log to keys with these comma-separated prefixes."),
         Setting(
             "accessLogTo", .choice(["file", "journal"]), follows: "file: /var/log/covey/NAME/access.log", becomes: "--access-log",
-            "Where the access log goes on each host. The journal drops what comes too fast for it."),
+            "Where the access log goes on each host. The journal drops entries above its rate limit."),
         Setting(
             "artifact",
             .record([
                 Setting(
-                    "file", .text(.path), follows: "the program of the package on each host",
+                    "file", .text(.path), follows: "the packaged binary on each host",
                     becomes: "a version slot on every host, and /etc/covey/NAME/program",
                     """
-                    The program to run, on the operator's machine, next to the FILE.manifest and FILE.manifest.sig that `covey artifact \
-                    sign` makes. It is sent to the hosts, and the members are restarted with it one by one.
+                    The release binary on the operator's machine, next to the FILE.manifest and FILE.manifest.sig from `covey \
+                    artifact sign`. It is uploaded to the hosts and activated with a rolling restart.
                     """),
                 Setting(
-                    "sha256", .text(hexDigest), becomes: "a condition of every version slot that is installed",
-                    "The digest that the program must have."),
+                    "sha256", .text(hexDigest), becomes: "a check before a release is installed",
+                    "The SHA-256 that the binary must have."),
                 Setting(
                     "signer", .text(.name), follows: "any of the trusted keys",
                     """
-                    The name of the key that must have signed the program: one of `keys`, or a file in /etc/covey/release-keys.d on the \
+                    The name of the key that must have signed the release: one of `keys`, or a file in /etc/covey/release-keys.d on the \
                     hosts.
                     """),
                 Setting(
@@ -99,8 +99,8 @@ package enum Schema {
                     "Public keys whose signatures are trusted, by name, in addition to those in /etc/covey/release-keys.d on the hosts."),
                 Setting(
                     "allowUnsigned", .flag, default: "false",
-                    "Accept an unsigned program; every plan then says so. If there is a signature, it must be valid in any case."),
-            ]), "The program that the members run, and the proof that it is the intended one."),
+                    "Accept an unsigned release; every plan then warns about it. An invalid signature is still refused."),
+            ]), "The release that the members run, and how it is verified."),
     ]
 
     private static let keyPrefixes = TextRule(
@@ -111,8 +111,8 @@ package enum Schema {
         Setting(
             "address", .text(.address), required: true, becomes: "advertised URLs, certificate names",
             "Where clients and peers reach this host."),
-        Setting("zone", .text(.name), "The rack, room or provider's zone whose hosts fail together."),
-        Setting("role", .choice(["voter", "spare"]), default: "voter", "A member that votes, or a host kept ready."),
+        Setting("zone", .text(.name), "The host's failure domain, such as a rack or an availability zone."),
+        Setting("role", .choice(["voter", "spare"]), default: "voter", "A voting member, or a spare host that can replace one."),
         Setting("client", .integer(ports), follows: "spec.network.client", "Port for clients on this host."),
         Setting("peer", .integer(ports), follows: "spec.network.peer", "Port for peers on this host."),
         Setting(
@@ -120,8 +120,8 @@ package enum Schema {
         Setting(
             "unit", .text(service),
             """
-            Of a member that somebody else has set up: the service that runs it on this host, such as etcd.service. It keeps that unit's \
-            settings as long as the engine is etcd; Covey watches, stops and starts it by that unit. `covey adopt` writes this.
+            For an adopted member: its existing systemd service, such as etcd.service. While the engine is etcd, the member keeps \
+            that unit's settings, and Covey monitors, stops and starts it through that unit. Set by `covey adopt`.
             """),
         Setting("agentKey", .text(agentKey), pending: true, "Public key of the host's agent."),
     ]
@@ -140,23 +140,23 @@ package enum Schema {
             "Port for /metrics and /health without TLS, on the loopback address only."),
         Setting(
             "listen", .text(.address), follows: "the host's address", becomes: "the address in the --listen-*-urls",
-            "Address to listen on when it is not the host's own, for example 0.0.0.0 behind address translation."),
-        Setting("peerCIDRs", .list(.text(.cidr), countMax: 64), pending: true, "Networks peers may come from."),
+            "Address to listen on when it is not the host's own, for example 0.0.0.0 behind NAT."),
+        Setting("peerCIDRs", .list(.text(.cidr), countMax: 64), pending: true, "Networks from which peers may connect."),
     ]
 
     private static let storage: [Setting] = [
         Setting(
             "dataDir", .text(.path), follows: "/var/lib/covey/NAME", becomes: "--data-dir, RequiresMountsFor=",
-            "Folder of a member's data. Local clusters keep it in their state folder."),
+            "The member's data directory. Local clusters keep their data in their state directory."),
         Setting(
-            "walDir", .text(.path), becomes: "--wal-dir", "Folder of the write-ahead log, if it is on a separate disk."),
+            "walDir", .text(.path), becomes: "--wal-dir", "The WAL directory, if it is on a separate disk."),
         Setting(
             "quota", .size(16 << 20...1 << 40), default: "8GiB", becomes: "--quota-backend-bytes",
-            "Size of the store at which writes are refused."),
+            "Database size at which writes are refused."),
         Setting(
             "maxFsyncP99", .duration(GoDuration.millisecond...GoDuration.second), default: "10ms",
-            becomes: "the gate DISK",
-            "The slowest log sync of a healthy disk. Members are not changed while a disk is two and a half times as slow."
+            becomes: "the DISK safety check",
+            "The p99 WAL fsync latency of a healthy disk. Above 2.5 times this value, membership changes are refused."
         ),
     ]
 
@@ -168,48 +168,48 @@ package enum Schema {
         Setting(
             "election", .duration(50 * GoDuration.millisecond...50 * GoDuration.second), default: "1s",
             becomes: "--election-timeout",
-            "How long the leader must be silent before another one is elected; at least five heartbeats."),
+            "How long followers wait for a heartbeat before they start an election; at least five heartbeats."),
         Setting(
             "autoCompaction",
             .record([
                 Setting(
                     "mode", .choice(["periodic", "revision", "off"]), default: "periodic",
                     becomes: "--auto-compaction-mode",
-                    "Whether old revisions are kept by age, by number, or for ever."),
+                    "Whether old revisions are kept by age, by count, or forever."),
                 Setting(
                     "retention", .text(retention), default: "1h", becomes: "--auto-compaction-retention",
                     "How much is kept: a duration for periodic, a number of revisions for revision."),
-            ]), "Which old revisions are kept."),
+            ]), "Automatic compaction of old revisions."),
         Setting(
             "snapshotEntries", .integer(1_000...10_000_000), default: "10000", becomes: "--snapshot-count",
-            "Number of applied entries between two snapshots of raft."),
-        Setting("preVote", .flag, default: "true", becomes: "--pre-vote", "Ask the other members before starting an election."),
+            "Number of applied entries between two Raft snapshots."),
+        Setting("preVote", .flag, default: "true", becomes: "--pre-vote", "Use Raft's pre-vote phase to avoid disruptive elections."),
         Setting(
             "requestMax", .size(64 << 10...64 << 20), default: "1536KiB", becomes: "--max-request-bytes",
-            "Largest request of a client."),
+            "Maximum size of a client request."),
         Setting(
             "transactionMax", .integer(1...10_000), default: "128", becomes: "--max-txn-ops",
-            "Most operations in one transaction."),
+            "Maximum number of operations in one transaction."),
         Setting(
             "ioThreads", .integer(1...64), becomes: "--io-threads",
             "Number of I/O threads, including the main thread. If it is left out, the server decides."),
         Setting(
             "watchProgress", .duration(100 * GoDuration.millisecond...3_600 * GoDuration.second),
             becomes: "--watch-progress-notify-interval",
-            "How often watches that ask for it are told that nothing has changed. Kubernetes' API servers need 5s; the default is 10m."),
+            "Interval between progress notifications on idle watches. Kubernetes API servers need 5s; the default is 10m."),
         Setting(
             "corruptionCheck", .duration(0...30 * DurationText.day), default: "4h", becomes: "--corrupt-check-time",
-            "How often members compare their data; 0s means never."),
+            "How often members compare their data hashes; 0s means never."),
     ]
 
     private static let limits: [Setting] = [
         Setting(
             "memoryMin", .size(0...1 << 40), default: "256MiB", becomes: "MemoryMin=",
             "Memory that the kernel never takes from the server."),
-        Setting("memoryMax", .size(64 << 20...1 << 42), becomes: "MemoryMax=", "The most memory the server may use."),
+        Setting("memoryMax", .size(64 << 20...1 << 42), becomes: "MemoryMax=", "Maximum memory that the server may use."),
         Setting(
             "openFiles", .integer(1_024...1_048_576), default: "65536", becomes: "LimitNOFILE=",
-            "The most open files, which limits the number of connections."),
+            "Maximum number of open files, which limits the number of connections."),
     ]
 
     private static func authority(_ whom: String) -> [Setting] {
@@ -217,45 +217,44 @@ package enum Schema {
             Setting(
                 "mode", .choice(["managed", "files", "leaves", "none"]), default: "managed",
                 """
-                Who issues the certificates. `managed`: an authority that Covey makes and keeps for this cluster. `files`: an existing \
-                authority, whose files on the operator's machine are only read. `leaves`: somebody else, who puts certificates and keys \
-                on the hosts. `none`: nobody, because \(whom) speak without TLS. This is for clusters of etcd that were set up so; \
-                everything can then be read on the way, and whoever reaches the port is let in.
+                How certificates are issued. `managed`: by a CA that Covey creates for this cluster. `files`: by an existing CA, \
+                whose files on the operator's machine are only read. `leaves`: by another system, which puts certificates and keys \
+                on the hosts. `none`: \(whom) use no TLS. This is for adopted etcd clusters; traffic is then unencrypted, and \
+                anyone who can reach the port can connect.
                 """),
             Setting(
-                "certificate", .text(.path), becomes: "the bundle \(whom) are checked by",
-                "For mode files: the authority's certificate, followed by others that should be trusted."),
+                "certificate", .text(.path), becomes: "the CA bundle that verifies \(whom)",
+                "For mode files: the CA certificate, followed by any other CAs to trust."),
             Setting(
                 "folder", .text(.path),
                 """
-                For mode leaves: the folder on each host with the certificates for \(whom), their keys and the bundle that they are \
-                checked with; on the operator's machine it holds client.crt, client.key and client-ca.crt.
+                For mode leaves: the directory on each host with the certificates for \(whom), their keys and the CA bundle. \
+                On the operator's machine it holds client.crt, client.key and client-ca.crt.
                 """),
             Setting(
                 "lifetime", .duration(DurationText.day...30 * 365 * DurationText.day), default: "10y",
-                "How long the authority for \(whom) is valid."),
+                "How long the CA for \(whom) is valid."),
             Setting(
                 "key",
                 .record([
                     Setting(
                         "file", .text(.path),
-                        "For mode files: the authority's key, on the operator's machine, readable only by its owner."),
+                        "For mode files: the CA's private key, on the operator's machine, readable only by its owner."),
                     Setting(
-                        "holders", .list(.text(.name), countMax: 7), becomes: "an issuing authority in the agent's folder",
+                        "holders", .list(.text(.name), countMax: 7), becomes: "an intermediate CA on each host",
                         """
-                        Hosts whose agents issue certificates for the others, so that certificates are renewed automatically. Each \
-                        holder makes a key of its own; the authority's key stays with the operator. Without holders, renew with: covey \
-                        certs renew.
+                        Hosts that get an intermediate CA, so that certificates renew automatically. Each generates its own key; \
+                        the root CA's key stays with the operator. If the list is empty, renew manually: covey certs renew.
                         """),
-                ]), "Who may issue certificates in the authority's name."),
+                ]), "The CA's key, and the hosts with an intermediate CA."),
         ]
     }
 
     private static let tls: [Setting] = [
-        Setting("peerCA", .record(authority("members")), "The authority for the certificates that members show each other."),
+        Setting("peerCA", .record(authority("members")), "The CA for the certificates that members present to each other."),
         Setting(
             "clientCA", .record(authority("clients")),
-            "The authority for the certificates of clients, and for those that members show to clients."),
+            "The CA for client certificates, and for the server certificates that members present to clients."),
         Setting(
             "leaf",
             .record([
@@ -263,10 +262,10 @@ package enum Schema {
                     "lifetime", .duration(3_600 * GoDuration.second...825 * DurationText.day), default: "30d",
                     "How long a certificate is valid."),
                 Setting(
-                    "renewAt", .fraction(0.1...0.9), default: "0.66", "The part of its lifetime after which a certificate is renewed."),
+                    "renewAt", .fraction(0.1...0.9), default: "0.66", "The fraction of its lifetime after which a certificate is renewed."),
                 Setting(
                     "extraSANs", .table(key: .name, .list(.text(.address), countMax: 32), count: 0...64),
-                    "More names and addresses that clients may use, by host."),
+                    "Additional DNS names and IP addresses for server certificates, by host."),
             ]), "The certificates of members and clients."),
         Setting(
             "minVersion", .choice(["TLS1.2", "TLS1.3"]), default: "TLS1.2", becomes: "--tls-min-version",
@@ -284,52 +283,51 @@ package enum Schema {
         Setting(
             "targets", .table(key: .name, .short("url", target), count: 0...4),
             """
-            Where backups are stored, each place under a name of your choice. Without a target no backups are taken. A value that is \
-            only a place is short for the group.
+            The backup locations, each under a name of your choice. Without a target no backups are taken. `NAME: URL` is short \
+            for `NAME: {url: URL}`.
             """),
         Setting(
             "encryptTo", .list(.text(recipient), countMax: 16),
             """
-            Public keys of the people who can open backups, as `age-keygen` prints them. Use two or more, because a backup is lost when \
-            all keys are lost. Without any, everybody who can read a target can read everything in the cluster.
+            The age public keys to which backups are encrypted, as `age-keygen` prints them. Use at least two: backups are \
+            unreadable if all private keys are lost. Without any, anyone who can read a target can read all of the cluster's data.
             """),
         Setting(
             "schedule", .text(schedule), default: "hourly",
-            "When a full backup is taken and proven, in the notation of systemd's OnCalendar, in UTC."),
+            "When a full backup is taken and verified, in systemd's OnCalendar format, in UTC."),
         Setting(
             "changes", .duration(0...600 * GoDuration.second), default: "5s",
             """
-            How often changes since the last full backup are sent to the targets; this is the most that can be lost. With them, any \
-            revision and any moment can be restored. With 0s no changes are sent, and everything after the last full backup is lost with \
-            the cluster.
+            How often changes since the last full backup are uploaded, which is the maximum data loss (RPO). They enable \
+            point-in-time recovery to any revision or time. With 0s, only full backups are taken.
             """),
         Setting(
             "rate", .size(1 << 20...16 << 30), default: "64MiB",
-            "The most bytes per second that are read from a member and sent to a target."),
+            "Rate limit, in bytes per second, for reading from a member and uploading to a target."),
         Setting(
             "retention",
             .record([
-                Setting("hourly", .integer(0...10_000), default: "24", "For how many hours one backup each is kept."),
-                Setting("daily", .integer(0...10_000), default: "14", "For how many days one backup each is kept."),
-                Setting("monthly", .integer(0...10_000), default: "12", "For how many months one backup each is kept."),
+                Setting("hourly", .integer(0...10_000), default: "24", "How many hourly backups are kept."),
+                Setting("daily", .integer(0...10_000), default: "14", "How many daily backups are kept."),
+                Setting("monthly", .integer(0...10_000), default: "12", "How many monthly backups are kept."),
                 Setting(
                     "anyMoment", .duration(0...366 * DurationText.day), default: "7d",
-                    "How far back any moment can be restored, and not only those of full backups."),
+                    "How far back point-in-time recovery is possible."),
             ]), "Which backups are kept. The newest verified one is always kept."),
     ]
 
     private static let target: [Setting] = [
-        Setting("url", .text(place), required: true, "A folder on the hosts, a bucket, or a folder reached over ssh."),
+        Setting("url", .text(place), required: true, "A directory on the hosts, an s3:// URL or an sftp:// URL."),
         Setting(
-            "endpoint", .text(webAddress), follows: "Amazon's for the region",
+            "endpoint", .text(webAddress), follows: "the AWS endpoint for the region",
             "For a bucket: the address of the S3-compatible store, for example https://minio.example:9000."),
         Setting("region", .text(.name), default: "us-east-1", "The region of the bucket."),
         Setting(
-            "trustedCA", .text(.path), follows: "the hosts' own",
-            "For a bucket: a file on the hosts with the authorities that the store's certificate is checked against."),
+            "trustedCA", .text(.path), follows: "the system's CA bundle",
+            "For a bucket: a CA bundle on the hosts that verifies the store's certificate."),
         Setting(
             "objectLock", .duration(0...3650 * DurationText.day), default: "0s",
-            "For a bucket made with object lock: how long nobody can remove or change a backup, whatever key they have."),
+            "For a bucket with S3 Object Lock: how long a backup cannot be deleted or changed, with any credentials."),
         Setting(
             "credentials", .text(.path), follows: "/etc/covey/backup/TARGET, or the systemd credential backup-TARGET of the agent",
             """
@@ -339,10 +337,10 @@ package enum Schema {
     ]
 
     private static let maintenance: [Setting] = [
-        Setting("windows", .list(.text(.any), countMax: 32), pending: true, "`Sun 02:00-04:00 UTC`."),
+        Setting("windows", .list(.text(.any), countMax: 32), pending: true, "Such as `Sun 02:00-04:00 UTC`."),
         Setting("defrag", .choice(["auto", "off"]), default: "auto", pending: true, "Return free space to the disk."),
         Setting(
-            "reboot", .choice(["coordinated", "off"]), default: "coordinated", pending: true, "One host at a time."),
+            "reboot", .choice(["coordinated", "off"]), default: "coordinated", pending: true, "Reboot hosts one at a time."),
     ]
 
     private static let policy: [Setting] = [
@@ -351,15 +349,15 @@ package enum Schema {
             "Allow an even number of voters, which tolerates no more failures than one voter fewer."),
         Setting(
             "minTolerance", .integer(0...3), default: "1",
-            "How many voters must be able to fail; with less tolerance the cluster is called degraded. A single voter has none to lose."),
+            "How many voter failures the cluster must tolerate; below that it is reported as degraded. Ignored for a single voter."),
         Setting(
             "quietTime", .duration(0...600 * GoDuration.second), default: "30s",
-            "How long there must have been no unplanned election before members are changed; commands wait for it."),
+            "How long commands wait after an unplanned leader election before they change the membership."),
         Setting(
             "leaderOffSlowDisk", .flag, default: "true",
-            "A leader whose disk takes two and a half times storage.maxFsyncP99 hands over to a voter whose disk does not."),
+            "Transfer leadership to a faster voter when the leader's fsync latency exceeds 2.5 times storage.maxFsyncP99."),
         Setting(
-            "autoReplace", .choice(["off"]), default: "off", pending: true, "Replace a dead member without asking."),
+            "autoReplace", .choice(["off"]), default: "off", pending: true, "Replace a dead member automatically."),
         Setting("finalize", .choice(["manual"]), default: "manual", pending: true, "When an upgrade becomes final."),
     ]
 
@@ -367,23 +365,23 @@ package enum Schema {
         Setting(
             "beforeStep", .list(.text(.any), countMax: 32),
             """
-            A program and its arguments, run before each step, which it gets as JSON on standard input. If it fails, the step is not \
-            begun.
+            A command and its arguments, run before each step. It receives the step as JSON on standard input. If it fails, the \
+            step is not started.
             """
         ),
-        Setting("afterStep", .list(.text(.any), countMax: 32), "The same, after each completed step."),
-        Setting("onFailure", .list(.text(.any), countMax: 32), "The same, after a failed step."),
+        Setting("afterStep", .list(.text(.any), countMax: 32), "Like beforeStep, but after each completed step."),
+        Setting("onFailure", .list(.text(.any), countMax: 32), "Like beforeStep, but after a failed step."),
         Setting(
             "timeout", .duration(GoDuration.second...3_600 * GoDuration.second), follows: "30s",
-            "How long each program may run before it is killed."
+            "How long each hook may run before it is killed."
         ),
         Setting(
             "shell", .flag, follows: "false", "Treat each hook as one command line for /bin/sh. Without this no shell is involved."),
     ]
 
-    // MARK: Kinds of text used once
+    // MARK: Text formats
 
-    private static let place = TextRule("place", allowed: TargetSettings.allowed, pattern: "^(/|s3://|sftp://)") {
+    private static let place = TextRule("location", allowed: TargetSettings.allowed, pattern: "^(/|s3://|sftp://)") {
         TargetSettings.place($0) != nil
     }
 

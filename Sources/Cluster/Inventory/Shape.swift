@@ -127,7 +127,7 @@ package struct TextRule: Sendable {
     private static func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 }
 
-/// Checks addresses by their spelling alone. Core modules cannot ask a resolver.
+/// Checks addresses by their syntax alone, because this module does no I/O.
 package enum AddressText {
     package static func isIP(_ text: String) -> Bool { isIPv4(text) || isIPv6(text) }
 

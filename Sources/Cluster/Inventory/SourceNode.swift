@@ -1,5 +1,4 @@
-// The content of a file before it is interpreted: a plain tree in which every value knows its place in the file. The reader of YAML
-// or JSON builds it.
+// A parsed file before validation: a plain tree in which every value has its source position. The YAML or JSON parser builds it.
 
 package struct SourceNode: Sendable, Equatable {
     package indirect enum Content: Sendable, Equatable {

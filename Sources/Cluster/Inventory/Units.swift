@@ -1,4 +1,4 @@
-// Parses and formats durations as people write them in an inventory: `100ms`, `1h30m`, `30d`, `10y`. (Sizes: `Flags/SizeText`.)
+// Parses and formats durations in an inventory: `100ms`, `1h30m`, `30d`, `10y`. For sizes, see `SizeText`.
 
 import CLI
 

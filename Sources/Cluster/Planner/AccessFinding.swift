@@ -1,4 +1,4 @@
-// Who changed a key last: the question to a host, and what the access log of its member has.
+// Finds out who last changed a key: the request to each host, and the result from its member's access log.
 
 import JSON
 import Primitives
@@ -6,7 +6,7 @@ import Primitives
 package struct WhoChanged: HostOrder {
     package static let name = "who-changed"
 
-    /// Zero: the last change of the key, whichever it was.
+    /// The revision of the change; 0 for the key's latest change.
     package var revision: Int64
     package var key: [UInt8]
 
@@ -25,15 +25,15 @@ package struct WhoChanged: HostOrder {
     }
 }
 
-/// What the access log of one member says.
+/// The result of searching one member's access log.
 package struct AccessFinding: Sendable, Equatable {
-    /// Where the log is; empty: the member keeps none.
+    /// The log's location; empty if the member has no access log.
     package var place = ""
-    /// The line that tells of the change.
+    /// The log line that records the change.
     package var line: JSONValue?
     /// When the oldest line was written, if that is known.
     package var since: String?
-    /// Why nobody looked into it.
+    /// Why the log could not be searched.
     package var trouble: String?
 
     package init(place: String = "", line: JSONValue? = nil, since: String? = nil, trouble: String? = nil) {
@@ -61,12 +61,12 @@ package struct AccessFinding: Sendable, Equatable {
 
     fileprivate var absence: String {
         if let trouble { return trouble }
-        if place.isEmpty { return "it keeps no access log (spec.server.accessLog in the inventory)" }
-        return "nothing in \(place)" + (since.map { ", which begins at \($0)" } ?? "")
+        if place.isEmpty { return "access log is disabled (spec.server.accessLog in the inventory)" }
+        return "no entry in \(place)" + (since.map { ", which begins at \($0)" } ?? "")
     }
 }
 
-/// What the cluster and the members' logs say together.
+/// Combines the key's current state with the results from all access logs.
 package struct AccessStory: Sendable {
     /// A key as it is now.
     package struct Current: Sendable {
@@ -81,9 +81,9 @@ package struct AccessStory: Sendable {
     }
 
     package var name: String
-    /// Nil: there is no such key, or the cluster does not say.
+    /// Nil if the key does not exist or could not be read.
     package var current: Current?
-    /// Why it does not.
+    /// Why the key could not be read.
     package var silence: String?
     /// In the order of the inventory's hosts.
     package var findings: [(host: String, finding: AccessFinding)]
@@ -95,7 +95,7 @@ package struct AccessStory: Sendable {
         self.findings = findings
     }
 
-    /// The last change that a log tells of.
+    /// The latest change found in any log.
     package var change: (host: String, line: JSONValue)? {
         let all = findings.compactMap { host, finding in finding.line.map { (host: host, line: $0) } }
         return all.max { ($0.line["revision"]?.int64 ?? 0) < ($1.line["revision"]?.int64 ?? 0) }
@@ -107,13 +107,13 @@ package struct AccessStory: Sendable {
             out += "  revision \(current.revision), version \(current.version), created at revision \(current.created)"
             out += current.lease == 0 ? "\n" : ", with lease \(String(UInt64(bitPattern: current.lease), radix: 16))\n"
         } else {
-            out += silence.map { "  The cluster does not say what it is now: \($0)\n" } ?? "  There is no such key now.\n"
+            out += silence.map { "  Cannot read the key's current state: \($0)\n" } ?? "  The key does not exist.\n"
         }
-        guard let (host, line) = change else { return out + "Nobody knows who changed it last:\n" + absences(findings) }
+        guard let (host, line) = change else { return out + "No record of the last change:\n" + absences(findings) }
         out += told(host, line)
-        // A revision has one maker. Without one a newer change may be where nobody could look.
+        // Only one member logs each revision. If the current revision is unknown, an unsearched log may hold a newer change.
         let unseen = findings.filter { !$0.finding.isSeen }
-        if current == nil && !unseen.isEmpty { out += "A newer change may be told where nobody looked:\n" + absences(unseen) }
+        if current == nil && !unseen.isEmpty { out += "These logs were not searched and may contain a newer change:\n" + absences(unseen) }
         return out
     }
 
@@ -123,10 +123,10 @@ package struct AccessStory: Sendable {
         let deed = current != nil ? "written" : silence != nil ? "last changed" : isDeletion ? "deleted" : "last written"
         let names = [("user", text("user")), ("certificate", text("certificate"))].filter { !$0.1.isEmpty }.map { "\($0) \($1)" }
         let who =
-            text("call") == "LeaseExpired" ? "nobody: its lease ended" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
+            text("call") == "LeaseExpired" ? "lease expiry" : names.isEmpty ? "an unnamed client" : names.joined(separator: ", ")
         var out = "\(deed) by \(who), from \(text("from"))\n"
         out += "  \(text("ts")), revision \(line["revision"]?.int64 ?? 0), \(text("call")) through \(host)\n"
-        if deed == "last written" { out += "  Who deleted it is not recorded.\n" }
+        if deed == "last written" { out += "  The deletion is not recorded.\n" }
         return out
     }
 

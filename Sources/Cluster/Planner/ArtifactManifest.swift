@@ -1,5 +1,4 @@
-// The text that is signed for a program. It contains the program's SHA-256, so the signature can be checked before a byte of the
-// program is sent.
+// The signed description of a release binary. It contains the binary's SHA-256, so the signature can be checked before the upload starts.
 //
 //     covey-artifact 1
 //     engine covey
@@ -13,7 +12,7 @@ import Primitives
 
 package struct ArtifactManifest: Sendable, Equatable {
     package static let first = "covey-artifact 1"
-    /// The largest program that is accepted.
+    /// The size of the largest binary that is accepted.
     package static let sizeMax: UInt64 = 1 << 30
 
     /// `covey` or `etcd`.
@@ -53,7 +52,7 @@ package struct ArtifactManifest: Sendable, Equatable {
         else { return nil }
     }
 
-    /// The version becomes the name of a folder.
+    /// Whether the text is a valid version. Versions are used in directory names.
     package static func isVersion(_ text: String) -> Bool {
         guard let first = text.utf8.first, (0x30...0x39).contains(first), text.utf8.count <= 40 else { return false }
         return text.utf8.allSatisfy { byte in
@@ -64,12 +63,12 @@ package struct ArtifactManifest: Sendable, Equatable {
         }
     }
 
-    /// The name of the folder in which the program is installed.
+    /// The name of the version slot: the directory in which the binary is installed.
     package var slot: String { "\(version)-\(sha256.prefix(12))" }
 
     package static func version(ofSlot name: String) -> String { String(name[..<(name.lastIndex(of: "-") ?? name.endIndex)]) }
 
-    /// Reads engine and version from the first line of `PROGRAM --version`; nil for any other program.
+    /// Parses engine and version from the first line of `BINARY --version`; nil if it is neither Covey nor etcd.
     package static func engine(saying line: Substring) -> (engine: String, version: String)? {
         if line.hasPrefix("covey ") {
             let version = String(line.dropFirst(6).prefix { $0 != " " })

@@ -1,6 +1,6 @@
-// Checks an audit log. Each line is a record that begins with the SHA-256 of the rest and contains the hash of the record before. A
-// record that was changed, removed or inserted is found and named. Only somebody who remembers an earlier hash (the anchor) can
-// notice that the end was cut off or that the whole log was rewritten.
+// Verifies a hash-chained audit log. Each line begins with the SHA-256 of the rest, which contains the hash of the previous record, so a
+// changed, removed or inserted record is detected. Truncation or a complete rewrite is detected only by comparing with a hash from an
+// earlier check (the anchor).
 //
 //     5f0c...e1 {"n":12,"time":1760000000,"host":"kv1","cluster":"main",...,"previous":"91ab...07"}
 //
@@ -32,7 +32,7 @@ package struct AuditChain: Sendable {
         }
     }
 
-    /// Whose log it is.
+    /// The host and cluster that a log belongs to.
     package struct Owner: Sendable, Equatable {
         package var host: String
         package var cluster: String
@@ -62,7 +62,7 @@ package struct AuditChain: Sendable {
     private var pruned: UInt64?
     private var owner: Owner?
 
-    /// `owner`: nil for a copy of which nobody knows whose it is. It is then that of the first record's host.
+    /// `owner`: nil if unknown, in which case the first record determines it.
     package init(of owner: Owner? = nil, anchor: Anchor? = nil) {
         self.owner = owner
         self.anchor = anchor
@@ -96,7 +96,7 @@ package struct AuditChain: Sendable {
             if segment > 0 { head = nil }
         }
         guard segment == count else {
-            return fail(Self.name(segment), "\(count) should come next: a file is missing, or there is one too many")
+            return fail(Self.name(segment), "expected record \(count) next: a file is missing or does not belong to this log")
         }
         whole = 0
         for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
@@ -105,16 +105,16 @@ package struct AuditChain: Sendable {
             whole += line.count + 1
         }
         torn = bytes.count - whole
-        if torn > 0 && !isLast { fail(Self.name(segment), "the file ends within it") }
+        if torn > 0 && !isLast { fail(Self.name(segment), "the record is truncated") }
     }
 
     private mutating func take(_ line: ArraySlice<UInt8>, _ place: String) -> Bool {
         guard let (hash, json) = Self.read(line) else {
-            fail(place, "it does not match its hash")
+            fail(place, "the record does not match its hash")
             return false
         }
         guard json["n"]?.uint64 == count else {
-            fail(place, "it says that it is record \(json["n"]?.uint64.map { String($0) } ?? "without a number")")
+            fail(place, "out of sequence: found record \(json["n"]?.uint64.map { String($0) } ?? "without a number")")
             return false
         }
         // Records of older versions name no cluster.
@@ -122,16 +122,18 @@ package struct AuditChain: Sendable {
         if let owner, owner != found, !owner.cluster.isEmpty || owner.host != found.host {
             fail(
                 place,
-                "it is of \(found.host) in cluster \(found.cluster), and this is the log of \(owner.host) in cluster \(owner.cluster)")
+                "the record is from \(found.host) in cluster \(found.cluster), but this is the log of \(owner.host) in cluster "
+                    + "\(owner.cluster)"
+            )
             return false
         }
         owner = found
         guard let previous = json["previous"]?.string, head == nil || previous == head else {
-            fail(place, "it does not follow the record before it")
+            fail(place, "the hash chain to the previous record is broken")
             return false
         }
         if let anchor, anchor.record == count, anchor.hash != hash {
-            fail(place, "it has changed since it was last checked (\(anchor.hash.prefix(12)) then)")
+            fail(place, "the record has changed since the last check (its hash was \(anchor.hash.prefix(12)))")
             return false
         }
         if json["phase"]?.string == "log" { remarks.append("record \(count): \(json["result"]?.string ?? "")") }
@@ -147,11 +149,11 @@ package struct AuditChain: Sendable {
         guard broken == nil else { return }
         if let first, first > 0, pruned != first {
             broken = Broken(
-                record: 0, place: "before \(Self.name(first))", what: "older records are gone, but no record says that they were removed")
+                record: 0, place: "before \(Self.name(first))", what: "older records are missing, and their removal was not logged")
         }
         if let anchor, anchor.record >= count {
             broken = Broken(
-                record: count, place: "the end", what: "record \(anchor.record) existed at the last check, and is gone")
+                record: count, place: "the end", what: "record \(anchor.record) existed at the last check but is now missing")
         }
     }
 

@@ -3,26 +3,25 @@
 import JSON
 import Primitives
 
-/// Take a full backup of the cluster now, without waiting for the schedule. The host whose turn it is takes the backup; the others
-/// do nothing.
+/// Takes a full backup now, without waiting for the schedule. Only the elected backup host acts on it.
 package struct BackUpNow: PlainOrder {
     package static let name = "backup"
     package init() {}
 }
 
-/// Ask for the state of the backups. The answer is the report of the host's backup process, or null.
+/// Requests the backup status. The response is the report of the host's backup worker, or null.
 package struct AskForBackups: PlainOrder {
     package static let name = "backups"
     package init() {}
 }
 
-/// Store the cluster's certificate authorities for its backups. They are sealed on the operator's machine for those who can open
-/// the backups, so hosts keep what they cannot read.
+/// Stores the cluster's CAs on a host for inclusion in backups. The operator's machine encrypts them to the backup recipients, so the host
+/// cannot read them.
 package struct KeepAuthorities: HostOrder {
     package static let name = "keep-authorities"
-    /// The bytes of a sealed tar archive.
+    /// An age-encrypted tar archive.
     package var sealed: [UInt8]
-    /// The archive has small files, and two books that are rewritten when they reach 256 KiB.
+    /// The archive holds a few small files and two indexes of issued certificates, which are compacted at 256 KiB.
     private static let bytesMax = 1 << 20
 
     package init(sealed: [UInt8]) { self.sealed = sealed }

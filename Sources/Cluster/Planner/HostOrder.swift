@@ -1,5 +1,5 @@
-// A request that an operation sends to a host, beyond the messages of agent.proto. It is a value known to both sides and travels as
-// JSON. A new step needs only such a type and its file in `Agent/Steps`; the protocol does not change.
+// A command that an operation sends to an agent as JSON, in addition to the messages of agent.proto. A new step needs only such a type and
+// its file in `Agent/Steps`; the protocol does not change.
 //
 //     struct TakeBackup: HostOrder {
 //         static let name = "backup"
@@ -14,12 +14,12 @@ import Protobuf
 package protocol HostOrder: Sendable, Equatable {
     /// The name of the step, on the wire and in journals: lower-case letters and dashes.
     static var name: String { get }
-    /// Nil when the JSON is not such an order.
+    /// Nil if the JSON is not this command.
     init?(_ json: JSONValue)
     var json: JSONValue { get }
 }
 
-/// An order without parameters.
+/// A command without parameters.
 package protocol PlainOrder: HostOrder { init() }
 
 extension PlainOrder {
@@ -30,10 +30,10 @@ extension PlainOrder {
     package var json: JSONValue { .object([]) }
 }
 
-/// An order as it is sent, with a header that says who gives it.
+/// A command on the wire, with a header that identifies the operation.
 package struct Ordered<Order: HostOrder>: WireMessage {
     package var header: AgentPB.StepHeader?
-    /// The order that was read; nil when the text was not an order.
+    /// The decoded command; nil if it was invalid.
     package private(set) var wanted: Order?
 
     package init() {}
@@ -42,7 +42,7 @@ package struct Ordered<Order: HostOrder>: WireMessage {
         self.header = header
     }
 
-    /// An agent that does not know the order answers that there is no such method.
+    /// An agent that does not know the command responds that the method does not exist.
     package static var method: MethodDescriptor {
         MethodDescriptor("/coveyagentpb.Orders/\(Order.name)", descriptor, OrderAnswer.descriptor)
     }
@@ -56,7 +56,7 @@ package struct Ordered<Order: HostOrder>: WireMessage {
             default: try reader.skip()
             }
         }
-        // Text that is not JSON is not an order.
+        // Invalid JSON leaves the command nil.
         if let json = try? JSONValue(parsing: text) { wanted = Order(json) }
     }
 
@@ -72,7 +72,7 @@ package struct Ordered<Order: HostOrder>: WireMessage {
     }
 }
 
-/// The answer to an order: like `StepResponse`, with facts for the caller.
+/// The response to a command: like `StepResponse`, plus a JSON result.
 package struct OrderAnswer: WireMessage {
     package var isChanged = false
     package var evidence = ""

@@ -1,6 +1,6 @@
-// Records the cluster that exists, as opposed to the one that is wanted. It is written as pending before a cluster is made, and as
-// active once the cluster is proven to work; from then on members are started as `existing`. Whether a cluster is new is never
-// guessed from which members answer, because a wrong guess splits the cluster.
+// The membership record of the cluster that exists, as opposed to the desired one. It is `pending` during bootstrap and `active` once the
+// cluster has been verified; from then on members start as `existing`. Whether a cluster is new is never inferred from which members
+// respond, because a wrong guess causes split brain.
 
 import Inventory
 import JSON
@@ -79,7 +79,7 @@ package struct Ledger: Sendable, Equatable {
     package var members: [Member]
     /// The cluster was rebuilt from a copy of its data and is not complete yet, so clients have to wait.
     package var isClosed = false
-    /// The incarnations that this cluster replaced. A host with a ledger of one of these was away, and is no longer a member.
+    /// Earlier incarnations of this cluster. A host with one of their ledgers missed the recovery and is no longer a member.
     package var replaced: [Predecessor] = []
 
     /// The ledger of a cluster that is about to be created.
@@ -108,7 +108,7 @@ package struct Ledger: Sendable, Equatable {
         digest = inventory.digest
     }
 
-    // MARK: As a file
+    // MARK: JSON
 
     package var json: JSONValue {
         // Fields that most ledgers do not need are left out, so that existing ledgers stay the same to the byte.

@@ -31,7 +31,7 @@ package struct HostRecord: Sendable, Equatable {
     }
 }
 
-/// Names become parts of paths.
+/// Whether a name is safe to use as a path component.
 package func isPlainName(_ name: String) -> Bool {
     !name.isEmpty && name.utf8.count <= 63 && !name.hasPrefix(".") && !name.hasPrefix("-") && name != "agent"
         && name.utf8.allSatisfy { byte in

@@ -1,11 +1,11 @@
 /// The state of a host's Kubernetes API server, as its manifest and its port show it.
 package struct APIServerSight: Sendable, Equatable {
-    /// The manifest is where the kubelet does not see it.
+    /// The manifest has been moved out of the kubelet's manifest directory.
     package var isSetAside: Bool
     package var isListening: Bool
-    /// The API server says that it is ready.
+    /// The API server reports that it is ready.
     package var isReady: Bool
-    /// The API server's answer, or why it could not be asked.
+    /// The API server's response, or why it could not be queried.
     package var words: String
 
     package init(isSetAside: Bool, isListening: Bool, isReady: Bool, words: String) {

@@ -1,6 +1,6 @@
-// Describes how a cluster is rebuilt from one copy of its data: a surviving member's, or a backup. One host starts a new
-// incarnation of the cluster with that data; the others join it empty. The order is recorded with the operation, so that whoever
-// resumes after a crash does the same.
+// Specifies how a cluster is rebuilt from one copy of its data: a surviving member's, or a backup. One host starts a new incarnation of the
+// cluster with that data, and the others join it empty. The specification is recorded with the operation so that it can be resumed after a
+// crash.
 
 import JSON
 import Primitives
@@ -19,7 +19,7 @@ package struct FoundingOrder: Sendable, Equatable {
         }
     }
 
-    /// The host that begins.
+    /// The host that starts the new incarnation.
     package var host: String
     package var peerURL: String
     /// The token of the new incarnation.
@@ -70,7 +70,7 @@ package struct FoundingOrder: Sendable, Equatable {
         return .object(members)
     }
 
-    /// Nil when the JSON is not such an order.
+    /// Nil if the JSON is not such a specification.
     package init?(_ json: JSONValue) {
         guard let host = json["host"]?.string, let peerURL = json["peerURL"]?.string, let token = json["token"]?.string, !token.isEmpty,
             let member = json["member"]?.string.flatMap({ UInt64($0, radix: 16) }),

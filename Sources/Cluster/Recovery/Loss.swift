@@ -1,14 +1,14 @@
-// Estimates which writes are lost when the cluster goes on with one member's data, as far as the survivors can know.
+// Estimates which writes are lost if the cluster is recovered from one member's data.
 //
-// A write is acknowledged once a majority has it in its logs. Members tell each other every second what they have acknowledged, so
-// a survivor knows how far the lost members were a moment before. An entry that a majority had but the best remaining log lacks is
-// certainly lost. An entry that fewer members had may never have been acknowledged.
+// A write is acknowledged once a majority has logged it. Members exchange their ack watermarks every second, so a survivor knows how far
+// the lost members had got. An entry that a majority had but the best surviving log lacks is certainly lost. An entry that fewer members
+// had may never have been acknowledged.
 //
 //     h1 (left)   ... 1040 1041                  h1 ends at 1041
 //     h2 (lost)   ... 1040 1041 1042 1043        h2 and h3 had 1042: lost for certain
 //     h3 (lost)   ... 1040 1041 1042             1043: perhaps
 //
-// A member that led has every write acknowledged during its leadership, because entries are sent from its log.
+// A former leader has every write acknowledged during its term, because entries are replicated from its log.
 
 import Primitives
 
@@ -38,7 +38,7 @@ package struct Loss: Sendable, Equatable {
         certain = settled
         perhaps = had.first.flatMap { $0 > end && $0 != settled ? $0 : nil }
         let followers = Set(told.filter { $0.term == best.term && $0.vote == best.member && $0.member != best.member }.map(\.member))
-        // A follower that joined after the election voted for nobody, and votes alone would not show who led.
+        // A follower that joined after the election cast no vote, so votes alone would not identify the leader.
         let wasElected = best.led == best.term || best.vote == best.member && followers.count >= majority
         hasLed = best.end.term == best.term && wasElected && !told.contains { $0.term > best.term }
         unsettled = best.end.index - min(best.end.index, max(best.commit, best.applied))
@@ -51,29 +51,29 @@ package struct Loss: Sendable, Equatable {
         var all: [String] = []
         if let certain {
             all.append(
-                "LOST FOR CERTAIN: \(Self.count(from: best, to: certain)) that a majority had acknowledged, up to \(certain); \(name) ends "
-                    + "at \(best).")
+                "CERTAIN DATA LOSS: \(Self.count(from: best, to: certain)) that a majority had acknowledged, up to \(certain); the "
+                    + "log of \(name) ends at \(best).")
         }
         if let perhaps {
             let from = certain ?? best
-            all.append("Perhaps lost: \(Self.count(from: from, to: perhaps)) more that some had, up to \(perhaps).")
+            all.append("Possible data loss: \(Self.count(from: from, to: perhaps)) that only a minority had logged, up to \(perhaps).")
         }
         if certain == nil && perhaps == nil {
             all.append(
                 hasLed
-                    ? "Nothing, as far as is known: \(name) led, so it has every write that was acknowledged until it lost the others."
-                    : "Nothing, as far as is known. What was acknowledged in the last second before the others were lost may be missing.")
+                    ? "Expected data loss: none. \(name) was the leader, so it has every write that was acknowledged until it lost contact."
+                    : "Expected data loss: none, but writes acknowledged in the last second before the failure may be missing.")
         }
-        all.append("\(name) was written last at \(changed). Whatever \(others) took without it after that is lost.")
+        all.append("The last write on \(name) was at \(changed). Any later writes that \(others) accepted without it are lost.")
         if unsettled > 0 {
             all.append(
                 "\(unsettled) \(unsettled == 1 ? "entry" : "entries") at the end of its log may never have been confirmed to a client; "
-                    + "they take effect.")
+                    + "they will be committed.")
         }
         return all
     }
 
-    /// An entry is at most one change. When the terms differ, there may be other entries that nobody here can count.
+    /// An entry is at most one change. If the terms differ, the number of lost entries may be unknown.
     private static func count(from: Remains.End, to: Remains.End) -> String {
         guard to.index > from.index else { return "changes" }
         let count = to.index - from.index

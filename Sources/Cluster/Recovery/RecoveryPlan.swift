@@ -1,5 +1,5 @@
-// The result of `covey recover plan`, saved as a file for somebody to decide about. There is then time to read it, to ask others,
-// and to wait for a host that may come back. The plan stays valid as long as the hosts still have the data it names.
+// The result of `covey recover plan`, saved to a file so that the operator can review it and wait for hosts that may come back. The plan
+// stays valid as long as the hosts still have the data it names.
 
 import JSON
 import Primitives
@@ -24,11 +24,11 @@ package struct RecoveryPlan: Sendable, Equatable {
     package var made: Int64
     /// The member whose data is used, then the others that have data.
     package var survivors: [Survivor]
-    /// Voters without data, or without any sign of life. Whoever applies the plan confirms that they will stay off.
+    /// Voters that have no data or are unreachable. By applying the plan, the operator confirms that they will stay off.
     package var lost: [String]
     /// Added to the revision.
     package var bump: Int64
-    /// Sentences that say what will be lost.
+    /// Messages that describe the data loss.
     package var losses: [String]
 
     package init(
@@ -51,19 +51,19 @@ package struct RecoveryPlan: Sendable, Equatable {
             lost.contains(witness.name) && (witness.isRunning || witness.remains != nil)
         }.map(\.name)
         if !returned.isEmpty {
-            return "\(returned.joined(separator: " and ")) came back, and may have what was thought lost"
+            return "\(returned.joined(separator: " and ")) came back and may have the writes that the plan would discard"
         }
-        if case .isWhole = now.verdict { return "a majority of the voters has its data: nothing has to be given up" }
+        if case .isWhole = now.verdict { return "a majority of the voters still have their data, so no recovery is needed" }
         for survivor in survivors {
             guard let remains = now.ranked.first(where: { $0.name == survivor.name })?.remains else {
                 return "the data of \(survivor.name) cannot be read any more"
             }
             if remains.end != survivor.end { return "the log of \(survivor.name) ends at \(remains.end) now, not at \(survivor.end)" }
         }
-        return now.best?.name == best.name ? nil : "\(now.best?.name ?? "nobody") has most now, not \(best.name)"
+        return now.best?.name == best.name ? nil : "the most recent data is now on \(now.best?.name ?? "no host"), not on \(best.name)"
     }
 
-    // MARK: As a file
+    // MARK: JSON
 
     package var json: JSONValue {
         .object([

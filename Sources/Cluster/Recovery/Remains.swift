@@ -1,5 +1,5 @@
-// What a member's files say without starting it: how far its log goes, how much of that is known to be committed, what its store
-// holds, and what it remembers of the other members. After a disaster, every decision rests on these few numbers.
+// The state of a member as read from its files, without starting it: the end of its log, its commit index, its store's revision, and the
+// ack watermarks it has recorded for the other members. Disaster recovery is based on these numbers.
 //
 //     covey util inspect /var/lib/covey/main -w json       makes the document that `init(_:)` reads
 
@@ -36,7 +36,7 @@ package struct Remains: Sendable, Equatable {
         }
     }
 
-    /// What a member has acknowledged: this entry and all before it. Another member remembers it, or a file beside its own data.
+    /// An ack watermark: the member has acknowledged this entry and all before it. Recorded by a peer or in its own watermark file.
     package struct Acknowledged: Sendable, Equatable {
         package var member: MemberID
         /// The last term in which the member took part, and its vote there.
@@ -68,9 +68,9 @@ package struct Remains: Sendable, Equatable {
     /// The members according to the store.
     package var members: [Member]
     package var acknowledged: [Acknowledged]
-    /// The last term in which the member noted that it led; 0 when it never did.
+    /// The last term in which the member recorded that it was leader; 0 if never.
     package var led: Term
-    /// The member lost something it had promised, and does not vote until it has it again.
+    /// The member is fenced: it lost entries that it had acknowledged, and does not vote until it has them again.
     package var isSilent: Bool
     /// The store is known to be damaged, so no cluster can be restored from it.
     package var isDamaged = false
@@ -107,7 +107,7 @@ package struct Remains: Sendable, Equatable {
     package var revisionMax: Int64? { revision.map { $0 + Int64(clamping: end.index - min(end.index, applied)) } }
 }
 
-// MARK: As a document
+// MARK: JSON
 
 extension Remains {
     package var json: JSONValue {

@@ -1,13 +1,12 @@
-// Raises the revision after a restore. A watcher remembers the last revision it saw. If the restored cluster used the same numbers
-// again, the watcher would wait for ever, or take new events for old ones. The cluster therefore starts far beyond any revision
-// that anybody may have seen, and everything before is marked as compacted, so that watches are told to start again.
+// Bumps the revision after a restore. If the restored cluster reused revisions, a watcher would wait forever or mistake new events for old
+// ones. The cluster therefore starts far beyond any revision that a client may have seen, and marks earlier ones as compacted so that
+// watchers resynchronize.
 
 package enum RevisionJump {
     /// More revisions than clients can have written without any survivor knowing.
     package static let distance: Int64 = 1_000_000_000
 
-    /// The number to add to the revision of the restored data. `seen`: the highest known revision. Nil: there are no higher
-    /// revisions left.
+    /// The amount to add to the restored revision. `seen`: the highest known revision. Nil if the revision would overflow.
     package static func bump(restored: Int64, seen: Int64) -> Int64? {
         let (ahead, isOver) = (max(seen, restored) - restored).addingReportingOverflow(distance)
         // One revision must remain for the next write.

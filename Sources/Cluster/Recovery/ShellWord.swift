@@ -1,4 +1,4 @@
-// Quotes names and paths in the shell commands that we tell people to type.
+// Quotes names and paths in the shell commands that Covey prints for the operator.
 
 package enum ShellWord {
     /// Writes any text as one word for a POSIX shell. Plain words stay as they are.

@@ -1,6 +1,6 @@
-// Writes the instructions for restoring a Kubernetes control plane whose members are static pods. No agents run there, so the text
-// says what to type on which node, with the cluster's own names and paths. All members are made from the same backup under a new
-// cluster token, so that no old member can join them.
+// Generates instructions for restoring a Kubernetes control plane whose members are static pods. No agents run there, so the text lists the
+// commands for each node, with the cluster's own names and paths. All members are restored from the same backup under a new cluster token,
+// so that no old member can join them.
 
 package struct StackedRestore: Sendable {
     package struct Member: Sendable, Equatable {
@@ -22,7 +22,7 @@ package struct StackedRestore: Sendable {
     }
 
     package var members: [Member]
-    /// The folder in which the kubelet looks for manifests.
+    /// The kubelet's manifest directory.
     package var manifests: String
     package var etcd: StaticPod
     package var apiServer: StaticPod
@@ -58,7 +58,7 @@ package struct StackedRestore: Sendable {
         let cluster = members.map { "\($0.name)=\($0.peerURL)" }.joined(separator: ",")
         let nodes = members.map(\.name).joined(separator: ", ")
         var lines = [
-            "# 1. On \(nodes): the API server and the member end.",
+            "# 1. On \(nodes): stop the API server and etcd.",
             "mkdir -p \(quoted(aside))",
             "mv \(quoted(manifests + "/kube-apiserver.yaml")) \(quoted(manifests + "/etcd.yaml")) \(quoted(aside + "/"))",
             "while ss -Hltn '\(ports)' | grep -q .; do sleep 1; done",
@@ -75,9 +75,9 @@ package struct StackedRestore: Sendable {
             if isForEtcd { lines.append("covey util export \(quoted(data)) --in-place") }
         }
         lines += [
-            "", "# 3. On \(nodes), when all have done that: the member starts, and the API server after it.",
+            "", "# 3. On \(nodes), after step 2 is done on all nodes: start etcd and the API server.",
             "mv \(quoted(aside + "/etcd.yaml")) \(quoted(aside + "/kube-apiserver.yaml")) \(quoted(manifests + "/"))",
-            "", "# 4. When this says ok, Kubernetes is back. The old data stays in \(data).before-\(token) until you remove it.",
+            "", "# 4. When this prints ok, Kubernetes is back. The old data stays in \(data).before-\(token) until you remove it.",
             "kubectl get --raw /readyz",
         ]
         return lines.map { $0 + "\n" }.joined()

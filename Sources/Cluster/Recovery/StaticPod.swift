@@ -1,5 +1,5 @@
-// Reads the flags and the image of a program from the manifest of its static pod. kubeadm writes one flag per line, and so do
-// people who edit the file, so this needs no full YAML parser.
+// Reads the flags and the image from a static pod manifest. kubeadm and hand-edited manifests have one flag per line, so this needs no full
+// YAML parser.
 //
 //     - --etcd-servers=https://127.0.0.1:2379
 //     image: registry.k8s.io/kube-apiserver:v1.34.3

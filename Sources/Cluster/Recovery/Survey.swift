@@ -1,22 +1,22 @@
-// After a disaster, finds out which members are still there, which only need to be started, and which has the most data. It is
-// computed from what all hosts reported.
+// Assesses a cluster after a disaster from the hosts' reports: which members survive, which only need to be started, and which has the most
+// recent data.
 //
-//     a majority of the voters has its data       nothing is lost; start those that are off
-//     fewer have it                               the others are waited for: any of them brings everything back
-//                                                 or it goes on with the best data that is left, and something may be lost
-//     nobody has any                              only a backup helps
+//     a majority of voters have their data    no data loss; start the stopped ones
+//     only a minority have it                 wait for the others to come back (no data loss),
+//                                             or recover from the best surviving data (possible data loss)
+//     no voter has data                       restore a backup
 
 import Primitives
 
-/// One voter's host, as its agent and its member describe it.
+/// One voter's state, as its agent and its member report it.
 package struct Witness: Sendable, Equatable {
     package var name: String
     package var hasAgent: Bool
     /// The member's server runs, even if it cannot serve alone.
     package var isRunning: Bool
-    /// Nil when nobody could look, or nothing usable is there.
+    /// Nil if the data could not be inspected or is unusable.
     package var remains: Remains?
-    /// Why there is no data, or why the server does not run; empty when nobody said.
+    /// Why there is no data, or why the server is not running; empty if unknown.
     package var trouble: String
 
     package init(name: String, hasAgent: Bool = true, isRunning: Bool = false, remains: Remains? = nil, trouble: String = "") {
@@ -30,9 +30,9 @@ package struct Witness: Sendable, Equatable {
 
 package struct Survey: Sendable, Equatable {
     package enum Verdict: Sendable, Equatable {
-        /// `start`: voters that have everything but do not run.
+        /// A majority has its data. `start`: voters that have their data but are not running.
         case isWhole(start: [String])
-        /// This many of the named members would bring everything back.
+        /// Quorum can be restored without data loss if this many of the named members come back.
         case lacks(Int, of: [String])
         case nothingLeft
     }
@@ -57,13 +57,12 @@ package struct Survey: Sendable, Equatable {
     package var needed: Int { witnesses.count / 2 + 1 }
     package var best: Witness? { ranked.first }
 
-    /// Voters that have not been heard of, or have lost their data.
+    /// Voters that are unreachable. `bare` lists those that are reachable but have lost their data.
     package var away: [Witness] { witnesses.filter { $0.remains == nil && !$0.hasAgent && !$0.isRunning } }
     package var bare: [Witness] { witnesses.filter { $0.remains == nil && $0.hasAgent && !$0.isRunning } }
 
     package var verdict: Verdict {
-        // A member whose data is older than what it promised has no vote. A running member whose data cannot be read counts as
-        // present.
+        // A fenced member cannot vote. A running member whose data cannot be inspected counts as present.
         let present = witnesses.filter { $0.remains.map { !$0.isSilent } ?? $0.isRunning }
         if present.count >= needed { return .isWhole(start: present.filter { !$0.isRunning }.map(\.name)) }
         if ranked.isEmpty && present.isEmpty && away.isEmpty { return .nothingLeft }
@@ -76,7 +75,7 @@ package struct Survey: Sendable, Equatable {
         return counts.max { ($0.value, $1.key.rawValue) < ($1.value, $0.key.rawValue) }?.key
     }
 
-    /// Damaged stores come last. Otherwise compares by the end of the log, then by who could vote, then by who has less left to do.
+    /// Damaged stores rank last. Otherwise ranks by the end of the log, then unfenced before fenced, then by applied index.
     private static func isBetter(_ a: Witness, _ b: Witness) -> Bool {
         guard let first = a.remains, let second = b.remains else { return a.remains != nil }
         if first.isDamaged != second.isDamaged { return !first.isDamaged }

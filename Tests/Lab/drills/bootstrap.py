@@ -163,7 +163,7 @@ def a_bootstrap_goes_on_after_an_agent_was_killed(stage):
     fleet.agent_is_up(victim)
     fleet.operate("apply", status=5)
     # A machine that is busy may let an agent miss the few seconds it has; that is refused, and nothing is changed.
-    until(lambda: "does not answer" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent of {victim.name} does not answer")
+    until(lambda: "unreachable" not in fleet.operate("op", "resume", status=(0, 3, 4)), 60, f"the agent on {victim.name} is unreachable")
     fleet.wait_healthy()
     ledgers = [fleet.ledger(host) for host in fleet.hosts]
     expect({one["token"] for one in ledgers} == {begun["token"]}, "the bootstrap went on with another token")

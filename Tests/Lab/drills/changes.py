@@ -164,7 +164,7 @@ def a_slow_program_is_taken_back(stage):
     said = fleet.operate("upgrade", "--canary", "20m", status=1, timeout=600)
     touched = [name for name, pid in pids(fleet).items() if pid != first[name]]
     expect(len(touched) == 1 and f"{touched[0]} runs its previous release again" in said, f"{touched} were restarted:\n{said}")
-    expect("half as much again as its neighbours" in said, f"it does not say why:\n{said}")
+    expect("1.5 times the latency of the other members" in said, f"it does not say why:\n{said}")
     programs.none()
     return f"{time.monotonic() - begun:.1f} s; {quietest(stage, begun)}"
 

@@ -33,7 +33,7 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
     leader.run(["sh", "-c", f"mv {FOLDER}/tls/client.crt /var/tmp/client.crt"])
     masked.run(["systemctl", "mask", "--now", UNIT])
     said = fleet.operate("status", status=12)
-    for words in (f"{edited.name}: {FOLDER}/server.yaml has other settings: snapshot-count", f"{masked.name}: the server unit is masked"):
+    for words in (f"{edited.name}: {FOLDER}/server.yaml differs in: snapshot-count", f"{masked.name}: the server unit is masked"):
         expect(words in said, f"status does not say {words!r}:\n{said}")
     said = fleet.operate("apply", "--dry-run", "--detailed-exitcode", status=10)
     for words in ("- snapshot-count: 7", f"{leader.name}  certificate client: is missing", f"repair {masked.name}: enable and start"):
@@ -44,7 +44,7 @@ def what_was_changed_by_hand_is_shown_and_put_right(stage):
         expect(fleet.host(host).property(UNIT, "MainPID") == pid, f"the member of {host} was restarted, and nothing asked for it")
     # What is to stay on one host has a place there.
     expect("max-request-bytes: 2097152" in masked.text("cat", f"{FOLDER}/server.yaml"), "the host's own setting is not in effect")
-    expect(f"{masked.name} has settings of its own" in fleet.operate("status"), "status does not show the host's own setting")
+    expect(f"{masked.name} has local overrides" in fleet.operate("status"), "status does not show the host's own setting")
     masked.run(["rm", f"{FOLDER}/server.d/site.yaml"])
     fleet.operate("apply", "--soak", "0s")
     expect("snapshot-count: 7" not in edited.text("cat", f"{FOLDER}/server.yaml"), "the file is as it was edited")
@@ -98,7 +98,7 @@ def members_without_their_agents_are_not_called_healthy(stage):
     finally:
         for host in fleet.hosts:
             host.run(["systemctl", "start", AGENT])
-    expect("do not answer, so nobody looks after disks" in said, f"status does not say what it has not seen:\n{said}")
+    expect("are unreachable, so disks, files and certificates there are not monitored" in said, f"status does not say what it has not seen:\n{said}")
     is_over(fleet)
 
 
@@ -142,7 +142,7 @@ def data_that_is_gone_below_a_running_member_is_told(stage):
         took = time.monotonic() - begun
         promises.the_cluster_is_not_healthy(other, "AT-RISK")
         words = ["journalctl", "--no-pager", "-x", f"--since=@{since:.3f}", f"MESSAGE_ID={TROUBLE}"]
-        until(lambda: all(one in host.text(*words) for one in ("covey member rebuild", "is in danger")), 20, "the journal does not tell it")
+        until(lambda: all(one in host.text(*words) for one in ("covey member rebuild", "is at risk")), 20, "the journal does not tell it")
     finally:
         host.run(["mv", f"/var/lib/covey/{NAME}/member.away", f"/var/lib/covey/{NAME}/member"])
     is_over(fleet, host, other)

@@ -63,7 +63,7 @@ def two_of_three_disks_are_lost(stage):
     ghost.power_loss(lose_unsynced=True, silent=False)
     said = fleet.operate("recover", "plan")
     expect(f"NOTHING IS LOST if {ghost.name} comes back" in said, f"the way without a loss is not told first:\n{said}")
-    expect(f"{leader.name} led, so it has every write that was acknowledged" in said, f"what is lost is not told:\n{said}")
+    expect(f"{leader.name} was the leader, so it has every write that was acknowledged" in said, f"what is lost is not told:\n{said}")
     plan = f"recovery-{NAME}.json"
     expect("--confirm" in fleet.operate("recover", "apply", plan, status=2), "nobody was asked, and it does not say how to say it")
     fleet.operate("recover", "apply", plan, "--confirm", NAME)

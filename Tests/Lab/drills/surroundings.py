@@ -153,7 +153,7 @@ def an_election_nobody_asked_for_is_waited_out(stage):
         fleet.operate("apply")
         fleet.operate("member", "move-leader")
         said = fleet.operate("restart", fleet.followers()[0].name)
-        expect("no operation asked for" not in said, f"it waits for its own doing:\n{said}")
+        expect("unplanned leader election" not in said, f"it waits for its own doing:\n{said}")
         looked_again(fleet, fleet.hosts)
         leader = fleet.leader()
         leader.run(["systemctl", "kill", "--signal=KILL", UNIT])
@@ -161,7 +161,7 @@ def an_election_nobody_asked_for_is_waited_out(stage):
         fleet.wait_healthy()
         old, new = fleet.followers()[0], fleet.spare
         said = fleet.operate("member", "replace", old.name, new.name)
-        waited = re.search(r"an election (\d+) s ago that no operation asked for; waits (\d+) s", said)
+        waited = re.search(r"unplanned leader election (\d+) s ago; waiting (\d+) s", said)
         expect(waited and int(waited[1]) + int(waited[2]) == 30, f"it does not wait for quiet:\n{said}")
     finally:
         fleet.settings = []

@@ -1,4 +1,4 @@
-// A snapshot goes to a target and comes back, at every revision on the way.
+// Writes a snapshot and changes to a target, and restores every revision.
 
 import Backup
 import BackupModel
@@ -36,7 +36,7 @@ private enum ChildFolder {
 private struct Story {
     var changes: [ChangeRecord] = []
 
-    /// `put` and `delete` by turns, two keys in some revisions.
+    /// Puts with a deletion at every fifth revision; some revisions have two keys.
     init(_ revisions: ClosedRange<Int64>) {
         for revision in revisions {
             if revision % 5 == 0 {
@@ -109,7 +109,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     private let owner = AgeIdentity.generate()
     private let start = Moment.parse("2026-12-18T14:00:00Z")!
 
-    /// A backup at revision 40 and changes up to 120, in a folder.
+    /// A backup at revision 40 and changes up to 120, in a directory.
     private func filled(_ folder: Folder, sealed: Bool = true) throws -> FolderTarget {
         mkdir(folder("target"), 0o700)
         let target = FolderTarget(folder("target"))
@@ -125,7 +125,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         try backup.readBack(manifest, from: target)
         manifest.state = .verified(start)
         try FullBackup.write(manifest, target)
-        // They overlap, as after a change of hosts.
+        // The segments overlap, as they do after the backup host changes.
         for revisions in [39...70, 66...100, 101...120] as [ClosedRange<Int64>] {
             var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
             for revision in revisions {
@@ -140,7 +140,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         return target
     }
 
-    @Test func `every revision between two backups comes back`() throws {
+    @Test func `every revision after a full backup can be restored`() throws {
         let folder = Folder()
         let archive = BackupArchive(try filled(folder))
         let contents = try archive.contents(of: "main")
@@ -155,13 +155,13 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         let newest = try archive.restore(try contents.chain(.newest), with: [owner], to: folder("restored.db"))
         #expect(newest.revision == 120)
         let leases = try bucket("lease", newest.path).values.map { try LeasePB.Lease(decoding: $0) }
-        // Known from the backup, from the changes, and by nobody.
+        // One TTL comes from the backup, one from the changes, and one is unknown.
         #expect(
             leases.first { $0.id == 7 }?.ttl == 99 && leases.first { $0.id == 49 }?.ttl == 300 && leases.first { $0.id == 77 }?.ttl == 60)
         #expect(try archive.operatorFiles(of: contents.manifests[0], with: [owner]) == [BundledFile("inventory.yaml", [65])])
     }
 
-    @Test func `a moment is the last change that had been told`() throws {
+    @Test func `a point-in-time restore ends at the last change before that time`() throws {
         let folder = Folder()
         let archive = BackupArchive(try filled(folder, sealed: false))
         let moment = Moment(nanoseconds: start.nanoseconds + 77_500_000_000)
@@ -170,7 +170,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(try bucket("key", restored.path) == story.stored(77))
     }
 
-    @Test func `a target that lies is noticed`() throws {
+    @Test func `a restore rejects wrong keys and tampered files`() throws {
         let folder = Folder()
         let target = try filled(folder)
         let archive = BackupArchive(target)
@@ -186,7 +186,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
     }
 
-    /// Takes everything, and gives back less.
+    /// A target that accepts all writes but returns truncated objects.
     private final class Forgetful: BackupTarget {
         let target: FolderTarget
         let title = "forgetful"
@@ -202,7 +202,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         func removeUnfinished(_ prefix: String, now: Moment) throws(TargetError) {}
     }
 
-    @Test func `a target that keeps less than it was given is found out at once`() throws {
+    @Test func `reading back detects a truncated upload`() throws {
         let folder = Folder()
         mkdir(folder("target"), 0o700)
         let target = Forgetful(FolderTarget(folder("target")))
@@ -218,7 +218,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(throws: ArchiveError.self) { try backup.readBack(manifest, from: target) }
     }
 
-    @Test func `segments that are not whole are refused`() throws {
+    @Test func `truncated or mismatched segments are rejected`() throws {
         var writer = SegmentWriter(history, host: "kv1", programVersion: "1")
         for revision in 5...9 as ClosedRange<Int64> { writer.add(story.changes.filter { $0.revision == revision }, told: start) }
         let bytes = writer.finish()
@@ -242,9 +242,9 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         }
     }
 
-    @Test func `what a member tells becomes the same file as what a watch tells`() throws {
+    @Test func `stored changes and watch events produce the same segment`() throws {
         let changes = story.changes.filter { (5...60).contains($0.revision) }
-        // Somebody looked when the cluster was at 20, at 30 and at 44.
+        // The revision clock sampled the cluster at revisions 20, 30 and 44.
         func moment(_ revision: Int64) -> (moment: Moment, through: Int64) {
             let end = ([20, 30, 44] as [Int64]).first { revision <= $0 } ?? .max
             return (Moment(seconds: start.seconds + min(end, 99)), end)
@@ -278,7 +278,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(!KeyFile.exists("/nonexistent"))
     }
 
-    @Test func `pruning removes whole backups and what was never finished`() throws {
+    @Test func `pruning removes unfinished backups and keeps retained ones`() throws {
         let folder = Folder()
         let target = try filled(folder)
         try target.writeAll(BackupName(history, revision: 3, taken: Moment(seconds: start.seconds - 200_000)).snapshot(isSealed: true), [1])

@@ -1,4 +1,4 @@
-// The rules of backups: when they are due, how they are named, which are kept, and how to restore a given moment.
+// Backup rules: schedules, file names, retention, and the selection of files for a restore.
 
 import BackupModel
 import Primitives
@@ -15,7 +15,7 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
         var description: String { "\(schedule) after \(after)" }
     }
 
-    /// As `systemd-analyze calendar --base-time` has it.
+    /// The expected values come from `systemd-analyze calendar --base-time`.
     static let cases = [
         Case("hourly", "2026-12-18T14:03:20Z", "2026-12-18T15:00:00Z"),
         Case("*-*-* *:00/30", "2026-12-18T14:03:20Z", "2026-12-18T14:30:00Z"),
@@ -29,7 +29,7 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
         Case("2027-*-1,15 6:00:30", "2026-12-18T00:00:00Z", "2027-01-01T06:00:30Z"),
     ]
 
-    @Test(arguments: cases) func `the next time is systemd's`(_ example: Case) throws {
+    @Test(arguments: cases) func `the next run matches systemd`(_ example: Case) throws {
         let schedule = try Schedule(example.schedule)
         let next = try #require(schedule.next(after: at(example.after).seconds))
         #expect("\(Moment(seconds: next))" == example.next)
@@ -43,10 +43,10 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
             ("now and then", "\"now\" is not a day of the week; write Mon, Tue, Wed, Thu, Fri, Sat or Sun"),
             ("25:00", "\"25\" is not a valid hour; allowed: 0 to 23, *, a..b, a/step"),
             ("02:00 Europe/Berlin", "Europe/Berlin is a time zone; schedules are in UTC, so that all hosts agree"),
-            ("*-02-30 01:00", "that day never comes"),
-            ("*:*:0/10", "it comes more than once a minute; changes between backups are kept as they happen"),
-            ("*-*~1", "days counted from the end of a month (~) are not known here"),
-        ]) func `what is no schedule is told why`(_ text: String, _ why: String)
+            ("*-02-30 01:00", "that date does not exist"),
+            ("*:*:0/10", "backups cannot run more than once a minute; changes between backups are saved continuously"),
+            ("*-*~1", "days counted from the end of a month (~) are not supported"),
+        ]) func `an invalid schedule is rejected with the reason`(_ text: String, _ why: String)
     {
         #expect(throws: Schedule.Refusal.self) { try Schedule(text) }
         do { _ = try Schedule(text) } catch { #expect("\(error)" == why) }
@@ -58,7 +58,7 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
         arguments: [
             ("2026-12-18T14:03:20Z", "2026-12-18T14:03:20Z"), ("2026-12-18 15:03:20.250+01:00", "2026-12-18T14:03:20.25Z"),
             ("2000-02-29T00:00:00-00:30", "2000-02-29T00:30:00Z"),
-        ]) func `times are read as people write them`(_ text: String, _ shown: String) throws
+        ]) func `RFC 3339 times are parsed`(_ text: String, _ shown: String) throws
     {
         let moment = try #require(Moment.parse(text))
         #expect("\(moment)" == shown)
@@ -66,7 +66,7 @@ private func at(_ text: String) -> Moment { Moment.parse(text)! }
     }
 
     @Test(arguments: ["2026-12-18", "2026-12-18T14:03:20", "2026-02-29T00:00:00Z", "2026-12-18T24:00:00Z", "yesterday"])
-    func `a time without a zone, or that there is not, is none`(_ text: String) { #expect(Moment.parse(text) == nil) }
+    func `invalid times and times without a zone are rejected`(_ text: String) { #expect(Moment.parse(text) == nil) }
 }
 
 private let history = BackupHistory(cluster: "main", id: 0x4f1c_9a0b_7d2e_6c35)
@@ -85,7 +85,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 }
 
 @Suite struct NamesTests {
-    @Test func `names say what they are, and sort by revision`() {
+    @Test func `file names round-trip and sort by revision`() {
         let backup = BackupName(history, revision: 918_204, taken: at("2026-12-18T14:00:00.7Z"))
         #expect(backup.manifest == "main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json")
         #expect(StoredName(backup.manifest) == .manifest(backup))
@@ -101,10 +101,10 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         arguments: [
             "main/4f1c9a0b7d2e6c35/full/918204-20261218T140000Z.json", "main/x/full/0000000000000918204-20261218T140000Z.json", "notes.txt",
             "main/4f1c9a0b7d2e6c35/changes/0000000000000000009-0000000000000000008-20261218T140000Z.zst", "a/b/c/d/e",
-        ]) func `what is not ours is left alone`(_ name: String)
+        ]) func `unrelated file names are ignored`(_ name: String)
     { #expect(StoredName(name) == nil) }
 
-    @Test func `a manifest comes back as it was written`() throws {
+    @Test func `a manifest round-trips`() throws {
         var written = manifest(918_204, "2026-12-18T14:00:00Z", .suspect("it differs"))
         written.facts.hashKV = 0x5d0a_77c1
         (written.facts.keys, written.facts.records, written.facts.usesAuth) = (7, 9, true)
@@ -115,7 +115,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         #expect(throws: BackupManifest.Unreadable.self) { try BackupManifest(Array(written.text.utf8), of: other) }
     }
 
-    @Test func `a bundle is what tar reads`() throws {
+    @Test func `a bundle round-trips, and corrupt or unsafe archives are rejected`() throws {
         let files = [BundledFile("inventory.yaml", Array("metadata: {name: main}\n".utf8)), BundledFile("ca/peer.key", mode: 0o400, [])]
         let archive = BundledFile.write(files, at: at("2026-12-18T14:00:00Z"))
         #expect(BundledFile.read(archive) == files)
@@ -140,18 +140,18 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
             manifest(4, "2026-12-17T11:00:00Z"), manifest(5, "2026-12-18T12:00:00Z"), manifest(6, "2026-12-18T13:00:00Z"),
             manifest(7, "2026-12-18T13:30:00Z"), manifest(8, "2026-12-18T14:00:00Z"),
         ]
-        // 7 and 8 are of the last two hours, 8 and 4 of the last two days; 7 is where the last hour begins.
+        // 7 and 8 are the last two hourly backups, 8 and 4 the last two daily ones; 7 is also the base of the recovery window.
         #expect(removed(all) == [1, 2, 3, 5, 6])
     }
 
-    @Test func `the newest verified backup stays whatever its age, and nothing goes before there is one`() {
+    @Test func `the newest verified backup stays whatever its age, and nothing is pruned before there is one`() {
         let none = [manifest(1, "2026-12-01T00:00:00Z", .taken), manifest(2, "2026-12-18T14:00:00Z", .taken)]
         #expect(removed(none) == [])
         let old = [manifest(1, "2025-01-01T00:00:00Z")] + (2...9).map { manifest($0, "2026-12-18T0\($0):00:00Z", .taken) }
         #expect(removed(old).contains(1) == false)
     }
 
-    @Test func `after a suspect one nothing goes`() {
+    @Test func `nothing is pruned after a suspect backup`() {
         let all = [
             manifest(1, "2026-12-16T10:00:00Z"), manifest(2, "2026-12-16T11:00:00Z"), manifest(3, "2026-12-18T14:00:00Z", .suspect("x")),
         ]
@@ -159,16 +159,16 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         #expect(verdict.backups.isEmpty && verdict.refusal?.contains("suspect") == true)
     }
 
-    @Test func `changes stay as long as a moment needs them`() {
+    @Test func `segments are kept for the point-in-time recovery window`() {
         let all = [manifest(10, "2026-12-18T12:00:00Z"), manifest(20, "2026-12-18T13:00:00Z"), manifest(30, "2026-12-18T14:00:00Z")]
         let segments = [segment(11...20, "2026-12-18T12:30:00Z"), segment(21...25, "2026-12-18T13:10:00Z")]
-        // An hour back is 13:30: the backup of 13:00 and what follows it lead there.
+        // The recovery window starts at 13:30, which needs the backup of 13:00 and the segments after it.
         #expect(retention.removable(all, segments, now: now).segments == [segments[0]])
     }
 }
 
 @Suite struct HealthTests {
-    @Test func `one missed is a warning, two are a risk`() throws {
+    @Test func `one missed backup is degraded, two are at risk`() throws {
         let schedule = try Schedule("hourly")
         func level(_ verified: String?, _ now: String) -> BackupHealth.Level {
             BackupHealth(schedule, verified: verified.map(at), since: at("2026-12-18T00:00:00Z"), now: at(now)).level
@@ -194,7 +194,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         try RestoreChain(wish, manifests: backups, segments: segments, known: known)
     }
 
-    @Test func `changes are followed from the newest verified backup to the first hole`() throws {
+    @Test func `changes are followed from the newest verified backup to the first gap`() throws {
         let newest = try chain(.newest)
         #expect(newest.base.facts.revision == 10 && newest.revision == 25 && newest.unreachedFrom == 30)
         #expect(newest.segments == Array(segments[0...2]))
@@ -202,7 +202,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         #expect(try chain(.backup(backups[1].name)).segments == [])
     }
 
-    @Test func `a moment needs a later word`() throws {
+    @Test func `a point-in-time restore needs a record with a later timestamp`() throws {
         #expect(try chain(.moment(at("2026-12-18T13:29:59Z"))).segments.count == 3)
         #expect(throws: RestoreChain.Refusal.missing(after: 25, .moment(at("2026-12-18T13:45:00Z")))) {
             try chain(.moment(at("2026-12-18T13:45:00Z")))
@@ -211,7 +211,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
             try chain(.moment(at("2026-12-18T13:45:00Z")), known: .init(revision: 25, moment: at("2026-12-18T13:50:00Z"))).revision == nil)
     }
 
-    @Test func `what cannot be reached is told with what can`() {
+    @Test func `an unavailable restore point reports the available range`() {
         #expect(throws: RestoreChain.Refusal.missing(after: 25, .revision(31))) { try chain(.revision(31)) }
         #expect(throws: RestoreChain.Refusal.tooOld(oldest: backups[0].name)) { try chain(.revision(9)) }
         #expect(throws: RestoreChain.Refusal.noBackup) { try RestoreChain(.newest, manifests: [backups[1]], segments: []) }
@@ -219,7 +219,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
 }
 
 @Suite struct RevisionClockTests {
-    @Test func `what is told late was there when somebody saw that it was`() {
+    @Test func `a revision gets the time at which it was first observed`() {
         var clock = RevisionClock()
         let now = Moment(seconds: 9000)
         #expect(clock.moment(of: 5, now: now) == now)
@@ -228,11 +228,11 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         }
         #expect([60, 70, 71, 75].map { clock.moment(of: $0, now: now).seconds } == [1, 1, 3, 3])
         #expect(clock.moment(of: 76, now: now) == now)
-        // Who has all up to there has all that had happened by then.
+        // A backup that ends at the revision is complete up to the returned time.
         #expect([69, 70, 73, 75].map { clock.end(of: $0, now: now)?.seconds } == [nil, 2, 2, 9000])
     }
 
-    @Test func `it keeps the newer half when it is full`() {
+    @Test func `a full clock keeps its newer half`() {
         var clock = RevisionClock()
         for second in 1...Int64(RevisionClock.marksMax) + 1 { clock.note(second, at: Moment(seconds: second)) }
         let last = Int64(RevisionClock.marksMax) + 1
@@ -253,7 +253,7 @@ private func segment(_ revisions: ClosedRange<Int64>, _ written: String) -> Chan
         #expect(BackupTurn.host([member("a", isUp: false)]) == nil)
     }
 
-    @Test func `a report comes back as it was written`() throws {
+    @Test func `a report round-trips`() throws {
         var report = BackupReport(cluster: "main", since: at("2026-12-18T14:00:00Z"), written: at("2026-12-18T14:05:00.5Z"))
         (report.isTaking, report.isSealed, report.phase) = (true, false, "idle")
         var target = BackupReport.Target(name: "near")

@@ -1,4 +1,4 @@
-// `ssh` always ends with the same exit code. Its last words decide whether to try again, and what a person is told to do.
+// `ssh` uses one exit code for all failures. Its error output decides whether to retry, and which advice to give.
 
 import Testing
 
@@ -6,21 +6,21 @@ import Testing
 
 @Suite struct SSHFailureTests {
     @Test(arguments: [
-        ("Host key verification failed.", "strange, new"),
+        ("Host key verification failed.", "unknown host key"),
         (
             "Host key for [cellar]:2222 has changed and you have requested strict checking.\nHost key verification failed.",
-            "strange, changed"
+            "changed host key"
         ),
         ("covey@cellar: Permission denied (publickey).", "refused"),
         ("ssh: connect to host cellar port 22: Connection refused", "lost"),
     ])
-    func `the last words of ssh tell what went wrong`(words: String, meaning: String) throws {
+    func `failures are classified by the error output of ssh`(words: String, meaning: String) throws {
         let failure = #expect(throws: SFTPFailure.self) {
             _ = try SFTPSession(["sh", "-c", "echo \"$0\" >&2; exit 255", words])
         }
         let found =
             switch failure {
-            case .strangeHost(let isKnown, _): isKnown ? "strange, changed" : "strange, new"
+            case .strangeHost(let isKnown, _): isKnown ? "changed host key" : "unknown host key"
             case .refusedByHost: "refused"
             case .lost: "lost"
             default: "\(failure, default: "nothing")"

@@ -1,4 +1,4 @@
-// Our sealed and compressed files are those of `age` and `zstd`. The vectors below were made with Debian's (age 1.1.1, zstd 1.5.4).
+// Encrypted and compressed files are compatible with `age` and `zstd`. The vectors were made with age 1.1.1 and zstd 1.5.4.
 
 import BackupModel
 import Primitives
@@ -13,7 +13,7 @@ private let second = AgeIdentity("AGE-SECRET-KEY-1NLDW5LQE7RE9EZFHETCQSQQPX52CER
 
 private func decoded(_ text: String) -> [UInt8] { Base64.decode(text.utf8)! }
 
-/// In pieces of `size`, as it comes from a disk or a network.
+/// In chunks of `size`, as it comes from a disk or a network.
 private func open(_ sealed: [UInt8], _ identities: [AgeIdentity], pieces size: Int = 1000) throws -> [UInt8] {
     let unsealer = Unsealer(identities)
     var output: [UInt8] = []
@@ -33,7 +33,7 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
 }
 
 @Suite struct SealingTests {
-    /// printf 'sealed by age itself\n' | age -r FIRST -r SECOND
+    /// printf 'encrypted by age itself\n' | age -r FIRST -r SECOND
     private let both = decoded(
         "YWdlLWVuY3J5cHRpb24ub3JnL3YxCi0+IFgyNTUxOSBkK0RYdm9uVXh6VlZTRkhRbktoTVRrUzQ3eldWb2Z3MzFZSnkvb0wzcDNJCjhqNTB1TWI1QmhyMngvdnpBNXY0WFhNUE9FY2p5SUVaNDdGTHBCbHR6VFUKLT4gWDI1NTE5IGdES1FDRUc4OGtkTTFEVGhmbHV4QWR6Q3I5aW5RanUxYXMwL25yT3BiUlkKTGJLVkdHN2lweDFNZXVPRmJXd21BUW1BSnl5UHlBWlhwaDRoOXFPRUdRMAotLS0gU2o0cU0rK01JdlhWSitJVElTUlp4K1pmU0NydmJ4Z25FMXdHN21IMnAzawoWPuR19f1jAsXyoOYmF3z08Q8+o7KNoLeV+kaV6WO1StFWCby/zwuNIoGSHUgtp41tMd9sAQ=="
     )
@@ -46,12 +46,12 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
         #expect("\(first.recipient)" == "age1wqtar8yudcl0xkuhlct43rze858j2cgdppwv4hzgzxmwj7vrz9lqz3qnsq")
         #expect(first.secretText == "AGE-SECRET-KEY-1MKMM2DQ3J38KCHEJD5PZPNK6WSQF3XG2RXCH5KD280QTFY8SF6QQ26XL0X")
         #expect(Recipient("age1wqtar8yudcl0xkuhlct43rze858j2cgdppwv4hzgzxmwj7vrz9lqz3qnsp") == nil)
-        // A key that opens to everybody.
+        // An all-zero public key, which anyone could decrypt.
         #expect(Recipient(RecipientText.text([UInt8](repeating: 0, count: 32))) == nil)
         #expect("\(first)".contains("SECRET") == false)
     }
 
-    @Test(arguments: [1, 7, 100_000]) func `what age sealed is opened by each recipient`(_ pieces: Int) throws {
+    @Test(arguments: [1, 7, 100_000]) func `each recipient decrypts a file from age`(_ pieces: Int) throws {
         for identity in [first, second] {
             #expect(try open(both, [AgeIdentity.generate(), identity], pieces: pieces) == Array("sealed by age itself\n".utf8))
         }
@@ -59,14 +59,14 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
         #expect(throws: SealError.self) { try open(empty, [first], pieces: pieces) }
     }
 
-    @Test(arguments: [0, 1, 65_535, 65_536, 65_537, 131_072, 200_000]) func `every length comes back`(_ count: Int) throws {
+    @Test(arguments: [0, 1, 65_535, 65_536, 65_537, 131_072, 200_000]) func `every length round-trips`(_ count: Int) throws {
         var random = SeededRandom(seed: 5)
         let bytes = (0..<count).map { _ in UInt8.random(in: 0...255, using: &random) }
         let sealed = seal(bytes, [first.recipient, second.recipient])
         #expect(try open(sealed, [second], pieces: 70_000) == bytes)
     }
 
-    @Test func `what was changed, cut off or lengthened is not opened`() {
+    @Test func `modified, truncated or extended files are rejected`() {
         let sealed = seal([UInt8](repeating: 7, count: 131_072), [first.recipient])
         let body = sealed.count - 2 * 65_552
         for at in [30, 100, body - 20, body + 5, sealed.count - 1] {
@@ -95,7 +95,7 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
         return output
     }
 
-    @Test(arguments: [1, 13, 1 << 20]) func `what zstd compressed is expanded, and so is ours`(_ pieces: Int) throws {
+    @Test(arguments: [1, 13, 1 << 20]) func `files from zstd and from Covey are decompressed`(_ pieces: Int) throws {
         let theirs = decoded("KLUv/QRYDQEA2GNvbXByZXNzZWQgYnkgenN0ZCBpdHNlbGYsCgEAwjLHmW8Iow==")
         let text = Array("compressed by zstd itself, zstd itself, zstd itself\n".utf8)
         #expect(try expand(theirs, pieces: pieces) == text)
@@ -132,7 +132,7 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
         #expect(signature(list) == "34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7")
     }
 
-    @Test func `answers are read as far as they are needed`() {
+    @Test func `XML responses are parsed`() {
         let answer = S3Answer(
             Array(
                 """
@@ -150,14 +150,14 @@ private func seal(_ bytes: [UInt8], _ recipients: [Recipient]) -> [UInt8] {
             ("sftp://covey@cellar:2022/srv/b", true),
             ("sftp://[::1]/b", true), ("relative/path", false), ("/srv/../etc", false), ("s3://Upper/x", false), ("s3://b/../x", false),
             ("sftp://-oProxyCommand=x/b", false), ("sftp://host", false), ("ftp://host/x", false),
-        ]) func `places are told from nonsense`(_ url: String, _ isPlace: Bool)
+        ]) func `target URLs are validated`(_ url: String, _ isPlace: Bool)
     {
         let place = TargetSettings.place(url)
         #expect((place != nil) == isPlace)
         if let place { #expect(TargetSettings(name: "x", place: place).url == url) }
     }
 
-    @Test func `credentials are those of Amazon's tools`() {
+    @Test func `AWS credentials files are parsed`() {
         let file = "[default]\naws_access_key_id = AKIA\r\naws_secret_access_key=a/b+c=\n"
         #expect(S3Credentials(file: file) == S3Credentials(accessKey: "AKIA", secretKey: "a/b+c="))
         #expect(S3Credentials(file: "aws_access_key_id = AKIA\n") == nil)

@@ -73,14 +73,14 @@ import Testing
             "c.yaml:7:25: error: spec.tls.leaf.renewAt: \"2\" is not a fraction in range; allowed: 0.1 to 0.9"),
         Case(
             threeHosts("tls: {minVersion: TLS1.1}"),
-            "c.yaml:7:21: error: spec.tls.minVersion: \"TLS1.1\" is not one of the words; allowed: one of: TLS1.2, TLS1.3"),
+            "c.yaml:7:21: error: spec.tls.minVersion: \"TLS1.1\" is not a valid choice; allowed: one of: TLS1.2, TLS1.3"),
         Case(
             threeHosts("storage: {dataDir: /a/../b}"),
             "c.yaml:7:22: error: spec.storage.dataDir: \"/a/../b\" is not a path; allowed: an absolute path below /, without . and .. parts"
         ),
         Case(
             threeHosts("server: {version: AGE-SECRET-KEY-1QQ}"),
-            "c.yaml:7:21: error: spec.server.version: holds what looks like a secret; an inventory holds no secrets, it is meant to be shared"
+            "c.yaml:7:21: error: spec.server.version: appears to contain a secret; an inventory is meant to be shared and must not contain secrets"
         ),
         // Hosts.
         Case(
@@ -103,18 +103,18 @@ import Testing
             "c.yaml:5:5: error: spec.hosts.kv1: is given twice; the first is in line 4"),
         Case(
             "metadata: {name: main}\nspec:\n  hosts:\n    kv1: 10.0.0.1\n    kv2: 10.0.0.2\n    kv3: 10.0.0.1\n",
-            "c.yaml:6:10: error: spec.hosts.kv3.address: 10.0.0.1 is the address of kv1 too; each host has its own",
-            "c.yaml:6:10: error: spec.hosts.kv3.client: port 2379 on 10.0.0.1 is client of kv1 too; give each its own: client, peer and metrics of a host, and of hosts that share an address",
-            "c.yaml:6:10: error: spec.hosts.kv3.peer: port 2380 on 10.0.0.1 is peer of kv1 too; give each its own: client, peer and metrics of a host, and of hosts that share an address",
-            "c.yaml:6:10: error: spec.hosts.kv3.metrics: port 2381 on 10.0.0.1 is metrics of kv1 too; give each its own: client, peer and metrics of a host, and of hosts that share an address"
+            "c.yaml:6:10: error: spec.hosts.kv3.address: 10.0.0.1 is also the address of kv1; each host needs a unique address",
+            "c.yaml:6:10: error: spec.hosts.kv3.client: port 2379 on 10.0.0.1 is also the client port of kv1; client, peer and metrics ports must be unique per address",
+            "c.yaml:6:10: error: spec.hosts.kv3.peer: port 2380 on 10.0.0.1 is also the peer port of kv1; client, peer and metrics ports must be unique per address",
+            "c.yaml:6:10: error: spec.hosts.kv3.metrics: port 2381 on 10.0.0.1 is also the metrics port of kv1; client, peer and metrics ports must be unique per address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {address: 10.0.0.1, peer: 2379}}}",
-            "c.yaml:2:47: error: spec.hosts.kv1.peer: port 2379 on 10.0.0.1 is client of kv1 too; give each its own: client, peer and metrics of a host, and of hosts that share an address"
+            "c.yaml:2:47: error: spec.hosts.kv1.peer: port 2379 on 10.0.0.1 is also the client port of kv1; client, peer and metrics ports must be unique per address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 0.0.0.0}}",
-            "c.yaml:2:21: error: spec.hosts.kv1.address: 0.0.0.0 is not an address that others can reach; give the host's own; see spec.network.listen"
+            "c.yaml:2:21: error: spec.hosts.kv1.address: 0.0.0.0 is a wildcard address that other hosts cannot connect to; use the host's own address, and spec.network.listen for the listen address"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 127.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}}",
@@ -123,12 +123,12 @@ import Testing
         // Numbers of voters.
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2}}",
-            "c.yaml:2:15: error: spec.hosts: 2 voters tolerate 0 failures, as 1 do; use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true"
+            "c.yaml:2:15: error: spec.hosts: 2 voters tolerate 0 failures, no more than 1 would; use an odd number, make one a spare, or accept it with spec.policy.evenVoters: true"
         ),
         Case(
             "metadata: {name: main}\nspec: {hosts: {kv1: {address: 10.0.0.1, role: spare}}}",
             "c.yaml:2:15: error: spec.hosts: no host has the role voter; give one, three or five hosts that role"),
-        // What must fit together.
+        // Checks across keys.
         Case(
             threeHosts("tuning: {heartbeat: 300ms}"),
             "c.yaml:7:11: error: spec.tuning.election: 1s is less than five heartbeats of 300ms; at least 1.5s"),
@@ -147,7 +147,7 @@ import Testing
             "c.yaml:7:33: error: spec.tls.leaf.extraSANs.kv9: there is no host kv9; hosts: kv1, kv2, kv3"),
         Case(
             "metadata: {name: main}\nspec: {supervisor: processes, hosts: {m1: 127.0.0.1}, storage: {dataDir: /x}}",
-            "c.yaml:2:74: error: spec.storage.dataDir: does not go with supervisor processes; leave it out: `covey up --state-dir` says where"
+            "c.yaml:2:74: error: spec.storage.dataDir: cannot be used with supervisor processes; leave it out, and use `covey up --state-dir`"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, keys: {release: 'ed25519:AAAA'}}}"),
@@ -155,36 +155,36 @@ import Testing
         ),
         Case(
             "metadata: {name: versions}\nspec: {hosts: {kv1: 10.0.0.1}}",
-            "c.yaml:1:18: error: metadata.name: versions is the name of a folder next to the clusters' data; choose another name"),
-        // Warnings: the inventory is good.
+            "c.yaml:1:18: error: metadata.name: versions is reserved for a directory next to the clusters' data; choose another name"),
+        // Warnings: the inventory is still valid.
         Case(
             threeHosts("server: {artifact: {signer: release}}"),
-            "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run what root has installed there; give spec.server.artifact.file, or leave it out"
+            "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; give spec.server.artifact.file, or leave it out"
         ),
         Case(
             threeHosts("tls: {peerCA: {mode: none, key: {holders: [kv1]}}, clientCA: {mode: none}}"),
-            "c.yaml:7:8: warning: spec.tls: its traffic is not encrypted, and whoever reaches its ports is let in (spec.tls: mode none); keep its ports in a network of their own: docs/operations/moving.md",
-            "c.yaml:7:45: error: spec.tls.peerCA.key.holders: with mode none there is no authority to hold; leave them out"
+            "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/operations/moving.md",
+            "c.yaml:7:45: error: spec.tls.peerCA.key.holders: mode none has no CA; leave them out"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, allowUnsigned: true}}"),
-            "c.yaml:7:48: warning: spec.server.artifact.allowUnsigned: allows unsigned programs to run; sign them: covey artifact sign PROGRAM --key KEY"
+            "c.yaml:7:48: warning: spec.server.artifact.allowUnsigned: allows unsigned releases to run; sign them: covey artifact sign BINARY --key KEY"
         ),
         Case(
             threeHosts("server: {engine: etcd, version: 3.5.1}"),
-            "c.yaml:7:35: warning: spec.server.version: has no effect: with engine etcd and no file, hosts run what is installed there; give spec.server.artifact.file, or leave it out"
+            "c.yaml:7:35: warning: spec.server.version: has no effect: with engine etcd and no file, hosts run their installed etcd; give spec.server.artifact.file, or leave it out"
         ),
         Case(
             "metadata: {name: main}\nspec:\n  hosts:\n    kv1: {address: 10.0.0.1, zone: a}\n    kv2: {address: 10.0.0.2, zone: a}\n    kv3: {address: 10.0.0.3, zone: b}\n",
-            "c.yaml:4:5: warning: spec.hosts: zone a has 2 of 3 voters: the cluster stops with it; spread voters so that no zone has more than 1"
+            "c.yaml:4:5: warning: spec.hosts: zone a has 2 of 3 voters: losing the zone loses quorum; spread voters so that no zone has more than 1"
         ),
         Case(
             threeHosts("storage: {quota: 16GiB}"),
-            "c.yaml:7:20: warning: spec.storage.quota: 16GiB is more than 8GiB: a member that joins or is restored takes long; split what is stored, or accept it"
+            "c.yaml:7:20: warning: spec.storage.quota: 16GiB is more than 8GiB: adding or restoring a member will be slow; split the data across clusters, or ignore this warning"
         ),
         Case(
             threeHosts("maintenance: {defrag: auto}"),
-            "c.yaml:7:25: warning: spec.maintenance.defrag: is kept, but nothing in this version acts on it"),
+            "c.yaml:7:25: warning: spec.maintenance.defrag: has no effect in this version"),
         Case(
             threeHosts("backup: {schedule: hourly}"),
             "c.yaml:7:22: warning: spec.backup.schedule: has no effect: there is no target; add one: spec.backup.targets"),
@@ -194,11 +194,11 @@ import Testing
         ),
     ]
 
-    @Test(arguments: wrong) func `what is wrong is told with its place and what is right`(_ example: Case) {
+    @Test(arguments: wrong) func `a problem is reported with its position and remedy`(_ example: Case) {
         #expect(complaints(example.yaml) == example.lines)
     }
 
-    @Test func `all problems are told at once, in the order of the lines`() {
+    @Test func `all problems are reported at once, in line order`() {
         let lines = complaints("apiVersion: covey/v2\nmetadata: {nam: x}\nspec: {netwrok: {}}\n")
         #expect(lines.map { $0.split(separator: ":")[1] } == ["1", "2", "2", "3", "3"])
     }
@@ -213,14 +213,14 @@ import Testing
         #expect(complaints(threeHosts) == [])
     }
 
-    @Test func `every default of the schema is a value its key takes`() throws {
-        // A default that is refused would be told as an error of a file that does not mention it.
+    @Test func `every default in the schema is valid`() throws {
+        // An invalid default would be reported as an error in a file that does not mention the key.
         let everything = try inventory("metadata: {name: main}\nspec: {hosts: {kv1: 'fd00::1'}}")
         #expect(everything.hosts[0].peerURL == "https://[fd00::1]:2380")
         #expect(JSONSchema.text.contains("\"default\": \"8GiB\""))
     }
 
-    @Test func `what means the same has the same digest`() throws {
+    @Test func `equivalent inventories have the same digest`() throws {
         let first = try inventory(threeHosts)
         let other = try inventory(
             """
@@ -241,7 +241,8 @@ import Testing
         #expect(try inventory(threeHosts("storage: {quota: 4GiB}")).digest != first.digest)
     }
 
-    @Test(arguments: ["three-node", "three-node-converging", "five-node-zones", "local"]) func `the examples are right, without a warning`(
+    @Test(arguments: ["three-node", "three-node-converging", "five-node-zones", "local"])
+    func `the examples are valid and have no warnings`(
         _ name: String
     ) throws {
         let file = try InventoryFile.read(RealTools.root + "/Inventory/\(name).yaml")
@@ -261,7 +262,7 @@ import Testing
         ] as [(String, Int64)])
     func `sizes`(_ text: String, _ bytes: Int64) { #expect(SizeText.parse(text) == bytes) }
 
-    @Test(arguments: ["", "B", "-1", "1.5GiB", "1 GiB GiB", "GiB", "9999999999TiB", "1g", " 1"]) func `no sizes`(_ text: String) {
+    @Test(arguments: ["", "B", "-1", "1.5GiB", "1 GiB GiB", "GiB", "9999999999TiB", "1g", " 1"]) func `invalid sizes`(_ text: String) {
         #expect(SizeText.parse(text) == nil)
     }
 
@@ -271,11 +272,11 @@ import Testing
         ] as [(String, Int64)])
     func `durations`(_ text: String, _ seconds: Int64) { #expect(DurationText.parse(text) == seconds * 1_000_000_000) }
 
-    @Test(arguments: ["", "5", "d", "-1h", "1h-", "1x", "9999999y", "1.5d", "h"]) func `no durations`(_ text: String) {
+    @Test(arguments: ["", "5", "d", "-1h", "1h-", "1x", "9999999y", "1.5d", "h"]) func `invalid durations`(_ text: String) {
         #expect(DurationText.parse(text) == nil)
     }
 
-    @Test(arguments: ["30d", "1y", "100ms", "1h", "1h30m", "1500ms", "36h"]) func `a duration that is written reads the same`(
+    @Test(arguments: ["30d", "1y", "100ms", "1h", "1h30m", "1500ms", "36h"]) func `durations round-trip`(
         _ text: String
     ) {
         let value = DurationText.parse(text)
@@ -295,7 +296,7 @@ import Testing
         try Explanation.of(key, in: inventory(more.isEmpty ? threeHosts : threeHosts(more)), file: "c.yaml").text
     }
 
-    @Test func `a setting says what it does and who set it`() throws {
+    @Test func `an explanation shows a setting's purpose and origin`() throws {
         #expect(
             try explained("network.client", "network: {client: 4001}") == """
                 spec.network.client = 4001
@@ -316,7 +317,7 @@ import Testing
         #expect(text.contains("set by   spec.network.client, which is set by c.yaml:7:21\n"))
     }
 
-    @Test func `a key that is not there, or could be several`() throws {
+    @Test func `unknown and ambiguous keys are rejected`() throws {
         #expect(throws: Explanation.Failure.unknown(key: "quoto", near: ["spec.storage.quota"])) { try explained("quoto") }
         #expect(
             throws: Explanation.Failure.ambiguous(

@@ -47,7 +47,7 @@ import Testing
         #expect(chain.remarks.contains { $0.contains("records 0 to") || $0.contains("are removed") }, "\(chain.remarks)")
         // What is removed by hand says nothing of itself.
         unlink(file(first0))
-        #expect(try check().broken?.what.contains("older records are gone") == true)
+        #expect(try check().broken?.what.contains("older records are missing") == true)
     }
 
     @Test func `a torn record is truncated at any offset, and the truncation is recorded`() throws {
@@ -98,7 +98,7 @@ import Testing
         let anchor = AuditChain.Anchor(record: 1, hash: String(decoding: lines[1].prefix(64), as: UTF8.self))
         #expect(try check(anchor).broken?.what.contains("has changed since") == true)
         try KeyFile.write(lines[0], to: file(), mode: 0o600)
-        #expect(try check(anchor).broken?.what.contains("is gone") == true)
+        #expect(try check(anchor).broken?.what.contains("is now missing") == true)
     }
 
     @Test func `a log copied from another host is rejected`() throws {
@@ -107,11 +107,13 @@ import Testing
         #expect(try check().broken == nil, "a copy of which nobody knows whose it is")
         for (host, cluster) in [("kv1", "main"), ("kv2", "other")] {
             let broken = try AuditReading.check(folder, of: .init(host: host, cluster: cluster), nil).broken
-            #expect(broken?.record == 0 && broken?.what.contains("it is of kv2 in cluster main") == true, "\(String(describing: broken))")
+            #expect(
+                broken?.record == 0 && broken?.what.contains("the record is from kv2 in cluster main") == true,
+                "\(String(describing: broken))")
         }
         // The agent that finds it keeps it as it is, and goes on in a file of its own.
         var own = try self.log()
-        #expect(own.damage?.contains("it is of kv2") == true)
+        #expect(own.damage?.contains("the record is from kv2") == true)
         try write(["c"], &own)
         #expect(try self.log().damage != nil && steps() == ["a", "b", "audit", "c"])
     }

@@ -102,7 +102,7 @@ import Testing
         #expect(needing(3_600) == ["app", "idle", "gone", "root"])
         #expect(needing(600, ["app", "10.0.0.6"]) == ["idle"])
         #expect(needing(0) == ["idle"], "who is there is there")
-        #expect(needing(86_400, ["app", "idle", "gone", "root"]) == ["(kv1 has watched for 4000 s only)"])
+        #expect(needing(86_400, ["app", "idle", "gone", "root"]) == ["(kv1 has recorded clients for only 4000 s)"])
         #expect(ClientSight(.object([])) == nil)
     }
 }

@@ -92,33 +92,34 @@ import Testing
         for changed in ["kv3", "kv4"] {
             var seen = agents(file)
             seen[changed] = nil
-            #expect(text(decide("kv1", file, seen)) == "waiting: the agent of \(changed) does not answer")
+            #expect(text(decide("kv1", file, seen)) == "waiting: the agent on \(changed) is unreachable")
             seen = agents(file)
             seen[changed]?.digest = ""
-            #expect(text(decide("kv1", file, seen)) == "waiting: \(changed) has no such file")
+            #expect(text(decide("kv1", file, seen)) == "waiting: \(changed) has no inventory file")
             seen[changed]?.problem = "F:3:5: error: x"
-            #expect(text(decide("kv1", file, seen)).contains("the file on \(changed) cannot be used: F:3:5"))
+            #expect(text(decide("kv1", file, seen)).contains("invalid inventory on \(changed): F:3:5"))
             seen = agents(file)
             seen[changed]?.digest = other.digest.hex
             seen[changed]?.generation = 1
             #expect(
                 text(decide("kv1", file, seen)).hasPrefix(
-                    "waiting: \(changed) has another file: digest \(other.digest.short), generation 1"))
+                    "waiting: inventory mismatch on \(changed): digest \(other.digest.short), generation 1"))
             seen = agents(file)
             seen[changed]?.generation = 7
-            #expect(text(decide("kv1", file, seen)).hasPrefix("waiting: \(changed) has generation 7"))
+            #expect(text(decide("kv1", file, seen)).hasPrefix("waiting: \(changed) has inventory generation 7"))
         }
         var seen = agents(file)
         seen["kv2"] = nil
         seen["kv3"]?.digest = ""
-        #expect(text(decide("kv1", file, seen)).contains("kv2 does not answer; kv3 has no such file"), "all are named")
+        #expect(text(decide("kv1", file, seen)).contains("kv2 is unreachable; kv3 has no inventory file"), "all are named")
     }
 
     @Test func `only a higher generation changes the active inventory`() throws {
         let old = try Self.file(4, Self.three)
         #expect(text(decide("kv1", old, agents(old, inEffect: old))).hasPrefix("settled: in effect, generation 4"))
         for (generation, expected) in [
-            (3, "operator: generation 3 of F is older than 4"), (4, "operator: generation 4 of F is in effect with other settings"),
+            (3, "operator: generation 3 of F is older than 4"),
+            (4, "operator: generation 4 of F is already in effect with different settings"),
             (5, "conducts anew"),
         ] {
             let new = try Self.file(generation, Self.three, quota: "2GiB")
@@ -155,12 +156,12 @@ import Testing
                 ("metadata: {name: main, generation: 2}\nspec:\n  server: {artifact: {file: /root/covey-2, allowUnsigned: true}}\n"
                     + "  hosts: {kv1: 10.0.0.1}\n").utf8), "test"
         ).inventory
-        #expect(text(decide("kv1", program, agents(program, inEffect: old))).contains("only an operator can change programs"))
+        #expect(text(decide("kv1", program, agents(program, inEffect: old))).contains("only an operator can change releases"))
         seen["kv1"]?.holds = []
-        #expect(text(decide("kv1", wider, seen)).contains("kv1 should hold the authority; covey ca distribute"))
+        #expect(text(decide("kv1", wider, seen)).contains("kv1 should have an intermediate CA; run: covey ca distribute"))
         let three = try Self.file(2, Self.three + ["kv4 spare"])
         let replaced = try Self.file(3, ["kv1", "kv2", "kv3 spare", "kv4"])
-        #expect(text(decide("kv1", replaced, agents(replaced, inEffect: three))).hasPrefix("operator: it removes kv3"))
+        #expect(text(decide("kv1", replaced, agents(replaced, inEffect: three))).hasPrefix("operator: the inventory removes kv3"))
         // Somebody replaced a member by hand: the file is in effect, and does not undo that.
         seen = agents(three, inEffect: three)
         var byHand = ledger(three)
@@ -176,9 +177,9 @@ import Testing
         #expect(text(decide("kv1", file, seen)) == "waiting: paused on kv2: the disk is being moved")
         seen = agents(file)
         seen["kv3"]?.operation = operation("root@bastion", kind: "apply")
-        #expect(text(decide("kv1", file, seen)).contains("operation op-1 of root@bastion has not ended"))
+        #expect(text(decide("kv1", file, seen)).contains("operation op-1 of root@bastion is still open"))
         seen["kv3"]?.operation = operation("root@bastion")
-        #expect(text(decide("kv1", file, seen)).contains("has not ended"), "an operator has resumed what agents began")
+        #expect(text(decide("kv1", file, seen)).contains("is still open"), "an operator has resumed what agents began")
     }
 
     @Test func `an operation is resumed after its coordinator dies`() throws {
@@ -208,15 +209,15 @@ import Testing
         let file = try Self.file(1, Self.three)
         var seen = agents(file)
         seen["kv2"]?.hadLedger = true
-        #expect(text(decide("kv1", file, seen)).contains("a ledger on kv2 was set aside"))
+        #expect(text(decide("kv1", file, seen)).contains("kv2 has a quarantined ledger"))
         let nobody = try Self.file(1, Self.three, holders: "[]")
-        #expect(text(decide("kv1", nobody, agents(nobody))).contains("name holders in spec.tls.clientCA.key.holders"))
+        #expect(text(decide("kv1", nobody, agents(nobody))).contains("list hosts in spec.tls.clientCA.key.holders"))
         seen = agents(file)
         let given =
             "metadata: {name: main, generation: 1}\nspec: {storage: {quota: 1GiB}, hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}, "
             + "tls: {peerCA: {key: {holders: [kv1]}}, clientCA: {key: {holders: [kv1]}}}}\n"
         seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isGivenUp: true)
-        #expect(text(decide("kv1", file, seen)).contains("op-1 was given up by root@bastion"))
+        #expect(text(decide("kv1", file, seen)).contains("op-1 was aborted by root@bastion"))
         seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "not granted by kv2", inventory: given)
         #expect(text(decide("kv1", file, seen)) == "conducts anew")
         let next = try Self.file(2, Self.three)

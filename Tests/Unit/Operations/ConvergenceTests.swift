@@ -56,17 +56,17 @@ import Testing
         // The one that conducts is killed while it makes the cluster.
         for host in Self.names { hosts.start(host, crashAt: host == "n1" ? "render/intent" : "") }
         for host in Self.names.dropLast() { try hosts.place(hosts.text(1), on: host) }
-        #expect(hosts.tells("n1", "waiting: n3 has no such file"), "\(fleet.log("n1"))")
+        #expect(hosts.tells("n1", "waiting: n3 has no inventory file"), "\(fleet.log("n1"))")
         try hosts.place(hosts.text(1), on: "n3")
         #expect(
-            hosts.tells("n1", "waiting for an operator: no holder can issue certificates for clients: n2 should hold the authority"),
+            hosts.tells("n1", "waiting for an operator: no host can issue certificates for clients: n2 should have an intermediate CA"),
             "\(fleet.log("n1"))")
         #expect(fleet.covey("ca", "distribute").status == 0)
         #expect(
-            hosts.tells("n2", "ledger: done, pending") && hosts.tells("n2", "waiting: the agent of n1 does not answer"),
+            hosts.tells("n2", "ledger: done, pending") && hosts.tells("n2", "waiting: the agent on n1 is unreachable"),
             "\(fleet.log("n2"))")
         let early = fleet.covey("status")
-        #expect(early.output.contains("waiting: the agent of n1 does not answer"), "\(early.output)")
+        #expect(early.output.contains("waiting: the agent on n1 is unreachable"), "\(early.output)")
         fleet.kill("n1")
         hosts.start("n1")
         try #require(hosts.settled(1), "\(fleet.log("n1"))\n\(fleet.log("n2"))")
@@ -80,16 +80,16 @@ import Testing
         let before = Dictionary(uniqueKeysWithValues: Self.names.map { ($0, hosts.process($0)) })
         #expect(before.values.allSatisfy { !$0.isEmpty }, "\(before)")
         for host in ["n1", "n3"] { try hosts.place(hosts.text(2, quota: "96MiB"), on: host) }
-        #expect(hosts.tells("n1", "waiting: n2 has another file: digest"), "\(fleet.log("n1"))")
-        #expect(eventually { fleet.covey("status").output.contains("waiting: n2 has another file") })
+        #expect(hosts.tells("n1", "waiting: inventory mismatch on n2: digest"), "\(fleet.log("n1"))")
+        #expect(eventually { fleet.covey("status").output.contains("waiting: inventory mismatch on n2") })
         let onHost = Subprocess.run(RealTools.covey, ["status", fleet.folder + "/n1/etc/covey/inventory.yaml"])
-        #expect(onHost.output.contains("waiting: n2 has another file"), "\(onHost.output)")
+        #expect(onHost.output.contains("waiting: inventory mismatch on n2"), "\(onHost.output)")
         #expect(Dictionary(uniqueKeysWithValues: Self.names.map { ($0, hosts.process($0)) }) == before)
 
         // A file with an error, then a paused cluster: nothing either.
         try hosts.place(hosts.text(2, quota: "96MiB").replacing("quota:", with: "qouta:"), on: "n2")
         #expect(hosts.tells("n2", "inventory.yaml:4:30: error:"), "\(fleet.log("n2"))")
-        #expect(hosts.tells("n1", "the file on n2 cannot be used: "), "\(fleet.log("n1"))")
+        #expect(hosts.tells("n1", "invalid inventory on n2: "), "\(fleet.log("n1"))")
         let doctor = fleet.covey("doctor").output
         #expect(doctor.contains("FAIL inventory.file n2: ") && doctor.contains(":4:30: error:"), "\(doctor)")
         #expect(fleet.covey("pause", "--reason", "looking").status == 0)
@@ -124,7 +124,7 @@ import Testing
             try hosts.place(two.replacing("quietTime: 1s", with: "quietTime: 1s, evenVoters: true"), on: host)
         }
         #expect(
-            hosts.tells("n1", "waiting for an operator: it removes n3, which cannot be undone: covey apply"),
+            hosts.tells("n1", "waiting for an operator: the inventory removes n3, which cannot be undone: covey apply"),
             "\(fleet.log("n1"))")
         #expect(fleet.covey("member", "ls").output.contains("n3 "))
     }
@@ -146,9 +146,9 @@ import Testing
 
         try hosts.write(2)
         for host in Self.names { try hosts.place(hosts.text(2), on: host) }
-        #expect(hosts.tells("n1", "failed, will retry: STOPPED") || hosts.tells("n1", "the agent of n3 does not answer"))
+        #expect(hosts.tells("n1", "failed, will retry: STOPPED") || hosts.tells("n1", "the agent on n3 is unreachable"))
         fleet.kill("n3")
-        #expect(hosts.tells("n1", "waiting: the agent of n3 does not answer"), "\(fleet.log("n1"))")
+        #expect(hosts.tells("n1", "waiting: the agent on n3 is unreachable"), "\(fleet.log("n1"))")
         hosts.start("n3")
         try #require(hosts.settled(2), "\(fleet.log("n1"))\n\(fleet.log("n3"))")
         #expect(fleet.log("n1").contains("this host is resuming converge-"))

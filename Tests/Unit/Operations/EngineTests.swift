@@ -34,7 +34,7 @@ struct EngineTests {
     @Test(
         arguments: [
             ("3.5.0", "3.5.1", nil), ("3.5.0", "3.6.14", nil), ("3.4.0", "3.4.23", nil),
-            ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "No cluster goes back to 3.4"),
+            ("3.6.0", "3.5.1", "covey ctl downgrade enable 3.5"), ("3.5.0", "3.4.23", "A downgrade to 3.4 is not possible"),
             ("3.5.0", "", "is not a working etcd 3.4 to 3.7"), ("", "3.5.1", "do not report the cluster's version"),
         ] as [(String, String, String?)])
     func `etcd can join clusters of its own version or older`(_ cluster: String, _ program: String, _ obstacle: String?) {
@@ -44,7 +44,7 @@ struct EngineTests {
 
     @Test(
         arguments: [
-            ("3.5.1", "3.5.26", "3.5.0", nil, nil), ("3.5.26", "3.6.14", "3.5.0", nil, "the cluster is at 3.6"),
+            ("3.5.1", "3.5.26", "3.5.0", nil, nil), ("3.5.26", "3.6.14", "3.5.0", nil, "the cluster version is 3.6"),
             ("3.5.1", "3.6.14", "3.5.0", "Upgrade to 3.5.26 or later first", nil), ("3.6.2", "3.7.1", "3.6.0", "3.6.11 or later", nil),
             ("3.5.26", "3.7.1", "3.5.0", "Upgrade to 3.6 first", nil), ("3.6.14", "3.5.26", "3.6.0", "downgrade enable 3.5", nil),
             ("3.6.14", "3.5.26", "3.5.0", nil, nil), ("", "3.7.1", "3.5.0", nil, nil),
@@ -64,6 +64,6 @@ struct EngineTests {
 
     @Test func `migrating from etcd 3.4 warns that there is no way back`() {
         #expect(EngineFit.toCovey("3.4.0").notes.first?.contains("not to 3.4") == true)
-        #expect(EngineFit.toCovey("3.6.0").notes.first?.contains("stays open") == true)
+        #expect(EngineFit.toCovey("3.6.0").notes.first?.contains("so you can migrate back") == true)
     }
 }

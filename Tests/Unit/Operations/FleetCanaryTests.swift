@@ -83,7 +83,7 @@ extension FleetTests {
         #expect(upgrade.tells("n1 has its previous release again, but refuses to start because its data differs"), "\(upgrade.events)")
         // It has ended, and is only waited for.
         #expect(upgrade.end("0") == 1)
-        #expect(upgrade.events.contains("the data of n1 hashes to "), "\(upgrade.events)")
+        #expect(upgrade.events.contains("data hash mismatch: n1 has "), "\(upgrade.events)")
 
         // As it says, with the program that the others run.
         try KeyFile.write(Array(fleet.inventory("").utf8), to: folder + "/cluster.yaml", mode: 0o600)

@@ -175,7 +175,7 @@ import Testing
         #expect(list.contains("operator  agent") && list.contains("operator  client"), "\(list)")
         let refused = fleet.covey("apply", "--accept-even")
         #expect(refused.status == 3, "\(refused.output)")
-        #expect(eventually { fleet.log("n1").contains("agent certificate has expired; give it a new one: covey enroll n1") })
+        #expect(eventually { fleet.log("n1").contains("agent certificate has expired; enroll the host again: covey enroll n1") })
         try #require(fleet.covey("enroll", "n1", "--remote-shell", through).status == 0)
         let good = fleet.covey("certs", "ls").output
         #expect(!good.contains("EXPIRED") && good.contains("with covey apply"), "\(good)")

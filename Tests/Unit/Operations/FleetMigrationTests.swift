@@ -27,7 +27,7 @@ extension FleetTests {
         #expect(try fleet.etcdctl("put", "greeting", "from etcd").output == "OK\n")
 
         let shown = fleet.covey("migrate", "--to", "covey", "--dry-run")
-        #expect(shown.status == 0 && ["etcd \(version)", "the way back stays open"].allSatisfy(shown.output.contains), "\(shown.output)")
+        #expect(shown.status == 0 && ["etcd \(version)", "so you can migrate back"].allSatisfy(shown.output.contains), "\(shown.output)")
         #expect(fleet.covey("migrate").status == 2, "nobody says where to")
         #expect(engines(fleet) == ["etcd", "etcd", "etcd"])
 
@@ -55,7 +55,7 @@ extension FleetTests {
         #expect(try fleet.etcdctl("get", "greeting").output == "greeting\nfrom Covey\n")
         let status = fleet.covey("status")
         #expect(status.status == 0 && status.output.contains(version), "\(status.output)")
-        #expect(status.output.contains("its traffic is not encrypted") && status.output.contains(" http://127."), "\(status.output)")
+        #expect(status.output.contains("- traffic is not encrypted") && status.output.contains(" http://127."), "\(status.output)")
         #expect(fleet.covey("certs", "verify").status == 3 && fleet.covey("certs", "rotate-ca", "peer").status == 3, "there are none")
         #expect(fleet.covey("rollback").status == 3, "no program of the other engine is gone back to")
     }

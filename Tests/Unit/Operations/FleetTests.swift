@@ -221,7 +221,7 @@ import Testing
         // Whichever member took it, its agent knows: a moment later.
         #expect(eventually { fleet.covey("who", "greeting").output.contains("written by certificate root, from 127.") })
         let nobody = fleet.covey("who", "greetings")
-        #expect(nobody.status == 1 && nobody.output.contains("There is no such key now."), "\(nobody.output)")
+        #expect(nobody.status == 1 && nobody.output.contains("The key does not exist."), "\(nobody.output)")
 
         try fleet.refusesAlarmsAndStrangers()
         try fleet.movesTheLeader()

@@ -83,7 +83,7 @@ import Testing
         func complaint(_ settings: String) -> String { complaints(threeHosts("tls: {clientCA: \(settings)}")).joined() }
         #expect(complaint("{mode: files, certificate: /a.crt}").contains("mode files needs key.file"))
         #expect(complaint("{mode: files, key: {file: /a.key}}").contains("mode files needs certificate"))
-        #expect(complaint("{certificate: /a.crt}").contains("goes with mode files only"))
+        #expect(complaint("{certificate: /a.crt}").contains("applies only to mode files"))
         #expect(complaint("{mode: files, certificate: /a.crt, key: {file: /a.key}}").isEmpty)
         #expect(complaint("{key: {holders: [kv1, kv9]}}").contains("there is no host kv9"))
         #expect(complaint("{key: {holders: [kv1, kv1]}}").contains("names kv1 twice"))

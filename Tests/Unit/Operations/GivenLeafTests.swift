@@ -167,7 +167,7 @@ private struct Corporation {
         try certify()
         time.now += 14 * Corporation.day
         let due = try #require(keeper.cluster("main").certificates.news())
-        #expect(due.level >= .warn && due.text.contains("put it at /pki/kv/server.crt and .key on kv2"), "\(due.text)")
+        #expect(due.level >= .warn && due.text.contains("install it as /pki/kv/server.crt and .key on kv2"), "\(due.text)")
         time.now += 5 * Corporation.day
         #expect(keeper.cluster("main").certificates.news()?.level == .fail)
     }
@@ -246,9 +246,9 @@ private struct Corporation {
     @Test func `the inventory must name the directory and no intermediate CA hosts`() {
         func complaint(_ settings: String) -> String { complaints(threeHosts("tls: {peerCA: \(settings)}")).joined() }
         #expect(complaint("{mode: leaves}").contains("mode leaves needs folder"))
-        #expect(complaint("{folder: /pki}").contains("goes with mode leaves only"))
-        #expect(complaint("{mode: leaves, folder: /pki, key: {holders: [kv1]}}").contains("no host can hold it"))
-        #expect(complaint("{mode: leaves, folder: /pki, certificate: /a.crt}").contains("goes with mode files only"))
+        #expect(complaint("{folder: /pki}").contains("applies only to mode leaves"))
+        #expect(complaint("{mode: leaves, folder: /pki, key: {holders: [kv1]}}").contains("cannot create intermediate CAs"))
+        #expect(complaint("{mode: leaves, folder: /pki, certificate: /a.crt}").contains("applies only to mode files"))
         #expect(complaint("{mode: leaves, folder: /pki}").isEmpty)
     }
 }

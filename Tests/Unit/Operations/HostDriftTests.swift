@@ -65,7 +65,7 @@ import Testing
         let found = try files()
         #expect(found.map(\.what) == ["/etc/covey/main/server.yaml"])
         #expect(found.first?.lines == ["- quota-backend-bytes: 7", "+ quota-backend-bytes: 8589934592"], "\(found)")
-        #expect(found.first?.sentence == "/etc/covey/main/server.yaml has other settings: quota-backend-bytes")
+        #expect(found.first?.sentence == "/etc/covey/main/server.yaml differs in: quota-backend-bytes")
         #expect(try !keeper.observe("main").needsRestart, "it began with what belongs there")
         #expect(try render().isChanged)
         #expect(try files() == [])

@@ -14,11 +14,11 @@ import Testing
     @Test func `the reason is printed after three seconds, when it changes, and every half minute`() {
         var waiting = Waiting(since: seconds(0))
         #expect(waiting.line("a", at: seconds(2)) == nil)
-        #expect(waiting.line("a", at: seconds(3)) == "waits (3 s): a")
+        #expect(waiting.line("a", at: seconds(3)) == "waiting (3 s): a")
         #expect(waiting.line("b", at: seconds(4)) == nil, "what changes all the time is not told all the time")
-        #expect(waiting.line("b", at: seconds(13)) == "waits (13 s): b")
+        #expect(waiting.line("b", at: seconds(13)) == "waiting (13 s): b")
         #expect(waiting.line("b", at: seconds(30)) == nil)
-        #expect(waiting.line("b", at: seconds(43)) == "waits (43 s): b")
+        #expect(waiting.line("b", at: seconds(43)) == "waiting (43 s): b")
     }
 
     @Test func `waiting ends when the server is crash-looping`() {
@@ -29,7 +29,7 @@ import Testing
         #expect(starting.hopeless(unit(7)) == nil, "that was before")
         #expect(starting.hopeless(unit(0)) == nil, "it was started by hand")
         #expect(starting.hopeless(unit(2)) == nil)
-        #expect(starting.hopeless(unit(3)) == "its server ended 3 times since it was started; it said: no space left")
+        #expect(starting.hopeless(unit(3)) == "its server exited 3 times since it was started; last log message: no space left")
         var stopped = Starting()
         let looks = (0..<6).map { _ in stopped.hopeless(unit(0, "failed")) }
         #expect(looks.prefix(4).allSatisfy { $0 == nil } && looks[4]?.hasPrefix("its server is failed") == true, "\(looks)")
@@ -51,7 +51,7 @@ import Testing
 
     @Test func `a second operator is advised to wait, and to abort only if the operation is idle`() {
         let operation = AgentPB.Operation(id: "apply-1", changed: 1000)
-        #expect(!operation.advice(now: 1060).contains("abort") && operation.advice(now: 1060).contains("Wait until it has ended"))
+        #expect(!operation.advice(now: 1060).contains("abort") && operation.advice(now: 1060).contains("Wait for the operation to finish"))
         #expect(operation.advice(now: 1300).contains("covey op abort apply-1"))
     }
 

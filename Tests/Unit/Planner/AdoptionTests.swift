@@ -1,5 +1,5 @@
-// What running servers of etcd tell of themselves, in the layouts people have, and the inventories that come of it. The layouts are those
-// of Debian 12's package, kubeadm 1.34, kubespray 2.28 and k0s 1.33, as their documentation and templates write them.
+// Generates inventories from running etcd servers in common layouts: Debian 12's package, kubeadm 1.34, kubespray 2.28 and k0s 1.33, as
+// given in their documentation and templates.
 
 import Inventory
 import InventorySupport
@@ -11,7 +11,7 @@ import Testing
 private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
 @Suite struct AdoptionTests {
-    /// `/etc/default/etcd` and the unit's own variables; flags only what is in DAEMON_ARGS.
+    /// Settings come from `/etc/default/etcd` and the unit's variables; flags only from DAEMON_ARGS.
     private static func debian(_ name: String, _ address: String, data: String = "/var/lib/etcd/default") -> EtcdProcess {
         EtcdProcess(
             program: "/usr/bin/etcd", arguments: [],
@@ -36,7 +36,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
 
     private static let three = (1...3).map { member("kv\($0)", "10.0.0.\($0)", debian("kv\($0)", "10.0.0.\($0)")) }
 
-    @Test func `Debian's service becomes an inventory that says the same`() throws {
+    @Test func `Debian's service yields an equivalent inventory`() throws {
         let draft = AdoptionDraft("main", Self.three)
         #expect(draft.refusals == [] && draft.unknown == [] && draft.remarks == [])
         let inventory = try parsed(draft.text)
@@ -45,20 +45,20 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(inventory.voters.map(\.peerURL) == ["https://10.0.0.1:2380", "https://10.0.0.2:2380", "https://10.0.0.3:2380"])
         #expect(inventory.dataDirectory == "/var/lib/etcd/default" && inventory.quotaBytes == 268_435_456)
         #expect(inventory.engine == .etcd("/usr/bin/etcd") && inventory.voters[0].metricsPort == 9381)
-        // Clients of the host itself come by the loopback, and will with Covey.
+        // Local clients connect over loopback, which must still work with Covey.
         #expect(inventory.listenAddress == "0.0.0.0")
         #expect(inventory.compaction == .periodic(8 * 3600 * 1_000_000_000))
         #expect(draft.certificates["kv1"]?["peer-ca.crt"] == "/etc/etcd/peers.crt")
         #expect(draft.certificates["kv1"]?["client.crt"] == "/etc/etcd/server.crt")
     }
 
-    @Test func `walked to Covey, the unit is no longer the member's`() throws {
+    @Test func `after migration to Covey the adopted unit is no longer used`() throws {
         let text = AdoptionDraft("main", Self.three).text
         let inventory = try parsed(try parsed(text).text(text, withEngine: "covey"))
         #expect(inventory.foreignUnit(of: "kv1") == nil && inventory.voters[0].unit == "etcd.service")
     }
 
-    @Test func `a file of settings counts alone, and says security in groups`() {
+    @Test func `a configuration file overrides everything, and its TLS sections map to flags`() {
         let process = EtcdProcess(
             program: "/usr/local/bin/etcd", arguments: ["--config-file", "/etc/etcd.yml", "--name=flag"],
             environment: ["ETCD_NAME=variable"],
@@ -67,14 +67,14 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(process.settings == ["name": "file", "cert-file": "/a", "peer-cert-file": "/b"])
     }
 
-    @Test func `flags go before variables, with and without a value behind them`() {
+    @Test func `flags override variables, in every flag syntax`() {
         let process = EtcdProcess(
             program: "/opt/etcd", arguments: ["--name", "flag", "--client-cert-auth", "-data-dir=/data"],
             environment: ["ETCD_NAME=variable", "ETCD_WAL_DIR=/wal", "ETCD_UNSET="])
         #expect(process.settings == ["name": "flag", "client-cert-auth": "true", "data-dir": "/data", "wal-dir": "/wal"])
     }
 
-    @Test func `a process comes over the wire as it is`() {
+    @Test func `a process round-trips through JSON`() {
         var process = Self.debian("kv1", "10.0.0.1")
         #expect(EtcdProcess(process.json) == process)
         process.file = ["name": "kv1"]
@@ -91,12 +91,13 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         ("docker", "0::/system.slice/docker-ab12.scope", false, EtcdProcess.Keeper.other("docker-ab12.scope")),
         ("by hand", "0::/user.slice/user-0.slice/session-3.scope", false, EtcdProcess.Keeper.other("session-3.scope")),
     ])
-    func `who runs it is told by its control group`(_ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Keeper) {
+    func `the supervisor is derived from the control group`(_ layout: String, _ group: String, _ isMain: Bool, _ keeper: EtcdProcess.Keeper)
+    {
         let process = EtcdProcess(program: "/usr/local/bin/etcd", arguments: [], controlGroups: [group], isMain: isMain)
         #expect(process.keeper == keeper, "\(layout)")
     }
 
-    @Test func `kubeadm's static pod is looked after, and never stopped`() throws {
+    @Test func `kubeadm's static pod is monitored but never stopped`() throws {
         let pki = "/etc/kubernetes/pki/etcd"
         let process = EtcdProcess(
             program: "/usr/local/bin/etcd",
@@ -110,15 +111,15 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
                 "--peer-trusted-ca-file=\(pki)/ca.crt", "--snapshot-count=10000", "--trusted-ca-file=\(pki)/ca.crt",
             ], controlGroups: ["0::/kubepods/burstable/pod1/ab"], isMain: false)
         let draft = AdoptionDraft("main", [Self.member("cp1", "10.0.0.1", process)])
-        #expect(draft.refusals == [] && draft.remarks.count == 1 && draft.remarks[0].contains("it is not stopped"), "\(draft.remarks)")
+        #expect(draft.refusals == [] && draft.remarks.count == 1 && draft.remarks[0].contains("never stops it"), "\(draft.remarks)")
         let inventory = try parsed(draft.text)
         #expect(inventory.watchProgress == 5_000_000_000 && inventory.dataDirectory == "/var/lib/etcd" && inventory.compaction == .off)
         #expect(inventory.voters[0].unit == "kubelet.service" && inventory.voters[0].isOnlyWatched)
     }
 
-    /// As guides for Patroni set it up, and with TLS on one side only.
+    /// No TLS, as in Patroni guides, and TLS for only clients or only peers.
     @Test(arguments: [("http", "http"), ("http", "https"), ("https", "http")])
-    func `without TLS it is taken as it is, and the inventory says so`(_ clients: String, _ peers: String) throws {
+    func `a cluster without TLS is adopted with mode none`(_ clients: String, _ peers: String) throws {
         let members = (1...3).map { number in
             let address = "10.0.0.\(number)"
             var process = Self.debian("kv\(number)", address)
@@ -132,7 +133,7 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
                 process: process)
         }
         let draft = AdoptionDraft("main", members)
-        #expect(draft.refusals == [] && draft.unknown == [] && draft.text.contains("{mode: none}  # not encrypted, as it was found"))
+        #expect(draft.refusals == [] && draft.unknown == [] && draft.text.contains("{mode: none}  # not encrypted in the adopted cluster"))
         let inventory = try parsed(draft.text)
         #expect(inventory.voters.map(\.peerURL) == members.map { $0.peerURLs[0] })
         #expect(inventory.voters.map(\.clientURL) == members.map { $0.clientURLs[0] })
@@ -141,18 +142,18 @@ private func parsed(_ text: String) throws -> Inventory { try inventory(text) }
         #expect(files.contains("server.crt") == (clients == "https") && files.contains("peer.crt") == (peers == "https"), "\(files)")
     }
 
-    @Test func `what cannot be taken into care says why`() {
+    @Test func `an unsupported cluster is refused with the reason`() {
         var other = Self.three
         other[2].process = Self.debian("kv3", "10.0.0.3", data: "/data/etcd")
         #expect(AdoptionDraft("main", other).refusals.first?.contains("--data-dir (kv1 /var/lib/etcd/default") == true)
         var mixed = Self.three
         mixed[1].clientURLs = ["http://10.0.0.2:2379"]
-        #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("kv2 and kv1 do not speak with clients in the same way") == true)
+        #expect(AdoptionDraft("main", mixed).refusals.first?.hasPrefix("TLS for clients is off on kv2 and on for kv1") == true)
         let silent = AdoptionDraft("main", [Self.member("kv1", "10.0.0.1", nil, problem: "ssh: no route to host")])
         #expect(silent.unknown.first?.hasPrefix("kv1: ssh: no route to host.") == true)
     }
 
-    @Test func `a setting without a place in inventories is named, with where to write it`() {
+    @Test func `a flag that an inventory cannot express is reported`() {
         var members = Self.three
         members[0].process?.arguments = ["--cipher-suites=TLS_AES_128_GCM_SHA256"]
         let draft = AdoptionDraft("main", members)

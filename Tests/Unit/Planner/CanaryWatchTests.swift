@@ -1,11 +1,11 @@
 import Planner
 import Testing
 
-/// A member with a new program is compared with those that run the old one.
+/// A canary on the new release is compared with the members on the old one.
 @Suite struct CanaryWatchTests {
     private typealias Look = CanaryWatch.Look
 
-    /// Looks every second until there is a verdict, or `seconds` have gone. `canary` makes its look of each second.
+    /// Samples every second until there is a verdict or `seconds` have passed. `canary` returns the canary's sample for each second.
     private func run(soak: Int64 = 30, seconds: Int64 = 900, hashes: [String: String] = [:], _ canary: (Int64) -> Look)
         -> (CanaryWatch.Verdict, Int64)
     {
@@ -22,49 +22,49 @@ import Testing
 
     private func quick(_ now: Int64) -> Look { Look(calls: UInt64(now) * 100, delays: Array(repeating: 5_000_000, count: 5)) }
 
-    @Test func `as good as the others for as long as was asked`() {
+    @Test func `a healthy canary passes after the soak period`() {
         let (verdict, at) = run(hashes: ["a": "1f", "b": "1f"], quick)
-        #expect(at == 30 && verdict == .passed("p99 5.0 ms on b, 4.0 ms on its neighbours, hashes equal 31 times"), "\(verdict)")
+        #expect(at == 30 && verdict == .passed("p99 5.0 ms on b, 4.0 ms on the other members, hashes equal 31 times"), "\(verdict)")
     }
 
-    @Test func `two ends, another hash, an alarm: at once`() {
-        #expect(run { now in Look(ends: now < 10 ? 1 : 2) } == (.takeBack("the server of b has ended 2 times"), 10))
-        #expect(run(hashes: ["a": "1f", "b": "2e", "c": "1f"], quick) == (.takeBack("the data of b hashes to 2e, that of a to 1f"), 0))
+    @Test func `two exits, a hash mismatch or an alarm cause an immediate rollback`() {
+        #expect(run { now in Look(ends: now < 10 ? 1 : 2) } == (.takeBack("the server of b exited 2 times"), 10))
+        #expect(run(hashes: ["a": "1f", "b": "2e", "c": "1f"], quick) == (.takeBack("data hash mismatch: b has 2e, a has 1f"), 0))
         let (verdict, at) = run { now in Look(alarms: now < 7 ? ["NOSPACE on a"] : ["NOSPACE on a", "CORRUPT on b"]) }
         #expect(verdict == .takeBack("b raised the alarm CORRUPT on b") && at == 7)
     }
 
-    @Test func `half as slow again for five minutes, and not for less`() {
+    @Test func `high latency causes a rollback only after five minutes`() {
         func slow(until end: Int64) -> (Int64) -> Look {
             { now in Look(delays: Array(repeating: now < end ? 7_000_000 : 4_000_000, count: 5)) }
         }
         let (verdict, at) = run(slow(until: .max))
-        // The first fifty requests say nothing yet.
+        // Latency is not evaluated until there are fifty requests.
         #expect(at == 309, "\(verdict)")
         guard case .takeBack(let reason) = verdict else { Issue.record("\(verdict)"); return }
-        #expect(reason.hasPrefix("p99 7.0 ms on b, 4.0 ms on its neighbours for 300 s"))
-        // It proves itself for as long as it takes: the time of proof was over long ago.
+        #expect(reason.hasPrefix("p99 7.0 ms on b, 4.0 ms on the other members for 300 s"))
+        // The soak period is extended while the canary is slow.
         let (late, end) = run(slow(until: 200))
         guard case .passed = late else { Issue.record("\(late)"); return }
         #expect((200...261).contains(end), "\(end)")
     }
 
-    @Test func `silence for a minute, and failures its neighbours do not have`() {
+    @Test func `a minute without serving, or excess failures, cause a rollback`() {
         #expect(run { Look(isHealthy: $0 < 20) } == (.takeBack("b has not served for 60 s"), 80))
-        #expect(run { _ in Look(isHealthy: false) } == (.takeBack("b has not served for 120 s"), 120), "it may take its time to begin")
-        #expect(run(soak: 10) { Look(isHealthy: $0 >= 90) }.1 == 100, "the time of proof begins when it serves")
+        #expect(run { _ in Look(isHealthy: false) } == (.takeBack("b has not served for 120 s"), 120), "startup has a longer limit")
+        #expect(run(soak: 10) { Look(isHealthy: $0 >= 90) }.1 == 100, "the soak period begins when it serves")
         let (verdict, at) = run { now in Look(calls: UInt64(now) * 100, failures: now < 5 ? 0 : UInt64(now - 4) * 3) }
         #expect(
-            at == 8 && verdict == .takeBack("12 calls to b failed in the last minute, 1.5 % of all; to its neighbours 0.0 %"),
+            at == 8 && verdict == .takeBack("12 calls to b failed in the last minute, 1.5 % of all; on the other members 0.0 %"),
             "\(verdict) \(at)")
-        // Such a server counts nothing itself.
+        // Requests without a response do not appear in the server's own metrics.
         let (lost, _) = run { _ in Look(lost: 5) }
-        #expect(lost == .takeBack("10 test requests to b failed in the last minute, 100.0 % of all; to its neighbours 0.0 %"), "\(lost)")
+        #expect(lost == .takeBack("10 test requests to b failed in the last minute, 100.0 % of all; on the other members 0.0 %"), "\(lost)")
     }
 }
 
 @Suite struct CallCountsTests {
-    @Test func `calls and those that failed by the member's own fault`() {
+    @Test func `counts all calls and server-side failures`() {
         let counts = CallCounts(
             page: """
                 # TYPE grpc_server_handled_total counter

@@ -6,7 +6,7 @@ import Testing
 
 @testable import Planner
 
-/// The plans that lead from an existing state to a wanted one, without I/O.
+/// Plans from an observed state to a desired one, without I/O.
 @Suite struct ChangePlanTests {
     private static func inventory(_ hosts: [String: String]) throws -> Inventory {
         var text = "metadata: {name: main}\nspec:\n  hosts:\n"
@@ -32,7 +32,7 @@ import Testing
         return ledger
     }
 
-    /// A healthy cluster of these, all agents answering.
+    /// A healthy cluster of these members, with all agents reachable.
     private func seen(_ members: [String], leader: String = "kv1") -> [String: ChangePlan.Seen] {
         let ledger = ledger(members)
         var all: [String: ChangePlan.Seen] = [:]
@@ -65,7 +65,7 @@ import Testing
         Dictionary(uniqueKeysWithValues: inventory.hosts.map { ($0.name, ChangePlan.Seen()) })
     }
 
-    @Test func `what was given up while a host was away is as if it were not there`() throws {
+    @Test func `data of a cluster that was aborted while its host was offline is ignored`() throws {
         var seen = bare()
         seen["kv3"] = .init(ledger: ledger(["kv1", "kv2", "kv3"], .pending, token: "main-0"), isVoid: true, hasData: true)
         #expect(try decide(seen).kind == .bootstrap(resuming: nil))
@@ -76,19 +76,19 @@ import Testing
         #expect(try decide(seen).kind == .nothing)
     }
 
-    @Test func `leadership goes to who comes, then to who stays, never to who is removed as well`() throws {
+    @Test func `new members rank first for leadership, and leaving members last`() throws {
         let plan = try decide(["kv3", "kv4"], seen(["kv1", "kv2", "kv3"]), anyCount: true)
         #expect(["kv4", "kv3", "kv2", "kv1"].map(plan.permanence) == [2, 1, 0, 0])
     }
 
-    @Test func `bare hosts become a cluster in one step with no way back`() throws {
+    @Test func `bare hosts become a cluster in one irreversible step`() throws {
         let plan = try decide(bare())
         #expect(plan.kind == .bootstrap(resuming: nil))
         #expect(plan.steps.map(\.action) == [.makeCluster(["kv1", "kv2", "kv3"])])
         #expect(plan.steps[0].isOneWay && plan.steps[0].toleranceAfter == 1)
     }
 
-    @Test func `members that run another program are restarted into it, the leader last, and not while members change`() throws {
+    @Test func `an upgrade restarts the leader last, and is refused during a membership change`() throws {
         let program = ChangePlan.Program(slot: "1.1.0-new", sha256: "new", isUnsigned: false)
         func plan(_ hosts: [String: ChangePlan.Seen], _ voters: [String]? = nil) throws -> ChangePlan {
             try ChangePlan.decide(.init(inventory: inventory, program: program, voters: voters), hosts)
@@ -103,7 +103,7 @@ import Testing
         #expect(all.steps.map(\.action) == ["kv2", "kv3", "kv1"].map { .roll($0, slot: "1.1.0-new") })
         #expect(all.gateContext(inventory, isResuming: false)?.gates.contains(.version) == true)
         #expect(refusal { try plan(hosts, ["kv1", "kv3", "kv4"]) } == "ARTIFACT")
-        // One was switched and not restarted, one is done.
+        // kv2 was switched but not restarted; kv3 is done.
         hosts["kv2"]?.startsWith = "new"
         hosts["kv3"]?.startsWith = "new"
         hosts["kv3"]?.runs = "new"
@@ -118,10 +118,10 @@ import Testing
             hosts[name]?.startsWith = "new"
         }
         #expect(try plan(hosts).kind == .nothing)
-        #expect(try decide(seen(["kv1", "kv2", "kv3"])).kind == .nothing, "nobody said which program")
+        #expect(try decide(seen(["kv1", "kv2", "kv3"])).kind == .nothing, "no release was specified")
     }
 
-    @Test func `an old data directory stops a bootstrap, and so does an agent that is silent`() {
+    @Test func `an old data directory stops a bootstrap, and so does an unreachable agent`() {
         var hosts = bare()
         hosts["kv1"]?.hasData = true
         #expect(refusal { try decide(hosts) } == "DATA")
@@ -182,7 +182,7 @@ import Testing
         #expect(try decide(hosts).missingConfirmation(wish) == nil)
     }
 
-    @Test func `an interrupted bootstrap goes on with its own token`() throws {
+    @Test func `an interrupted bootstrap resumes with its own token`() throws {
         var hosts = bare()
         hosts["kv1"]?.ledger = ledger(["kv1", "kv2", "kv3"], .pending, token: "main-7")
         #expect(try decide(hosts).kind == .bootstrap(resuming: "main-7"))
@@ -196,14 +196,14 @@ import Testing
         #expect(try decide(hosts).kind == .refresh)
     }
 
-    @Test func `what is as it should be is left alone`() throws {
+    @Test func `a cluster that matches its inventory needs no steps`() throws {
         let plan = try decide(seen(["kv1", "kv2", "kv3"]))
         #expect(plan.kind == .nothing && plan.steps.isEmpty)
     }
 
-    @Test func `members that are silent, ill or in danger are named, and not said to be as they should be`() throws {
+    @Test func `unreachable, unhealthy and at-risk members are reported`() throws {
         let changes: [(what: String, change: (inout ChangePlan.Seen) -> Void)] = [
-            ("its agent does not answer", { $0.hasAgent = false }), ("its member does not serve", { $0.isHealthy = false }),
+            ("agent is unreachable", { $0.hasAgent = false }), ("member is not serving", { $0.isHealthy = false }),
             ("0 MiB are free", { $0.troubles = ["0 MiB are free"] }),
         ]
         for (what, change) in changes {
@@ -214,7 +214,7 @@ import Testing
             let text = plan.text(inventory)
             #expect(text.contains("! kv2: \(what)") && !text.contains("Nothing to do"), "\(text)")
         }
-        // What is to be done is done, and nobody is told that a failure is survived which is not.
+        // The plan still runs, and its failure tolerance accounts for the unhealthy member.
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv2"]?.hasAgent = false
         hosts["kv2"]?.isHealthy = false
@@ -223,7 +223,7 @@ import Testing
         #expect(plan.kind == .refresh && plan.steps.map(\.toleranceAfter) == [0])
     }
 
-    @Test func `an old checkout does not undo what somebody changed since`() throws {
+    @Test func `an outdated inventory does not revert newer changes`() throws {
         func changed(_ generation: Int, quota: String = "2GiB") throws -> Inventory {
             try InventorySupport.inventory(
                 "metadata: {name: main\(generation > 0 ? ", generation: \(generation)" : "")}\nspec:\n  storage: {quota: \(quota)}\n"
@@ -240,7 +240,7 @@ import Testing
         }
         func gate(_ inventory: Inventory) -> String? { refusal { try ChangePlan.decide(.init(inventory: inventory), seen) } }
         let current = try changed(4)
-        // One host was away when it took effect.
+        // One host was offline when the inventory took effect.
         hold(current, ["kv1", "kv2", "kv4"])
         for (generation, quota, expected) in [
             (3, "1GiB", "GENERATION"), (0, "1GiB", "GENERATION"), (3, "2GiB", nil), (4, "1GiB", "GENERATION"), (4, "2GiB", nil),
@@ -250,10 +250,10 @@ import Testing
         }
         hold(try changed(0), ["kv1", "kv2", "kv3", "kv4"])
         for name in seen.keys { seen[name]?.inventoryGeneration = 0 }
-        #expect(gate(try changed(0, quota: "1GiB")) == nil, "without generations nobody can tell")
+        #expect(gate(try changed(0, quota: "1GiB")) == nil, "undetectable without generations")
     }
 
-    @Test func `a host that was enrolled under another name is refused before anything is claimed`() throws {
+    @Test func `a host that was enrolled under another name is refused before the cluster is locked`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         for name in hosts.keys { hosts[name]?.enrolledAs = name }
         #expect(try decide(hosts).isAsItShouldBe)
@@ -261,22 +261,22 @@ import Testing
         #expect(refusal { try decide(hosts) } == "HOSTS")
     }
 
-    @Test func `who reaches no agent is not told to make a cluster that is there`() {
+    @Test func `unreachable agents do not lead to a bootstrap of a running cluster`() {
         var hosts = seen(["kv1", "kv2", "kv3"])
         for name in hosts.keys { hosts[name] = ChangePlan.Seen(hasAgent: false, isRunning: true) }
         do {
             _ = try decide(hosts)
             Issue.record("it has a plan")
-        } catch { #expect("\(error)".contains("there is a cluster already"), "\(error)") }
+        } catch { #expect("\(error)".contains("the cluster already exists"), "\(error)") }
     }
 
-    @Test func `a host that was replaced while it was away gets the ledger, and one that never had any does not ask for it`() throws {
+    @Test func `a host that was replaced while offline gets the ledger, and an unused spare does not`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv4"]?.ledger?.generation -= 1
         let plan = try decide(hosts)
         #expect(plan.kind == .refresh && plan.steps.map(\.action) == [.render])
         hosts["kv4"]?.hasAgent = false
-        #expect(try decide(hosts).kind == .nothing, "nobody is there to take it")
+        #expect(try decide(hosts).kind == .nothing, "its agent is unreachable")
         hosts["kv4"] = ChangePlan.Seen()
         #expect(try decide(hosts).kind == .nothing)
         hosts["kv4"]?.ledger = ledger(["kv1"], token: "main-2")
@@ -288,7 +288,7 @@ import Testing
             "a": "address: 10.0.0.3", "b": "address: 10.0.0.1", "c": "address: 10.0.0.2",
         ])
         let hosts = seen(["kv1", "kv2", "kv3"])
-        // Hosts are asked by the names they have now.
+        // Observations are keyed by the hosts' current names.
         let plan = try ChangePlan.decide(.init(inventory: renamed), ["a": hosts["kv3"]!, "b": hosts["kv1"]!, "c": hosts["kv2"]!])
         #expect(plan.kind == .refresh && plan.unwell.isEmpty)
     }
@@ -300,7 +300,7 @@ import Testing
         #expect(plan.steps.map(\.toleranceAfter) == [1, 1, 1])
     }
 
-    @Test func `a host that was installed anew is not left alone, and its member is rebuilt by somebody's word`() throws {
+    @Test func `a reinstalled host is refused until its member is explicitly rebuilt`() throws {
         var seen = seen(["kv1", "kv2", "kv3"])
         seen["kv2"]?.hasData = false
         #expect(refusal { try decide(seen) } == "DATA", "it serves, but only until it is started again")
@@ -312,7 +312,7 @@ import Testing
         let plan = try ChangePlan.decide(wish, seen)
         #expect(plan.steps.map(\.action) == [.prepare("kv2"), .remove("kv2", isDead: true), .add("kv2")])
         #expect(plan.steps.map(\.toleranceAfter) == [0, 0, 1])
-        // Gone on with after the new one was added: it has another id.
+        // Resumed after the new member was added, which has another id.
         wish.rebuilds = ["kv2": "0"]
         #expect(throws: ChangePlan.Refusal.self) { try ChangePlan.decide(wish, seen) }
         #expect(ChangePlan.Wish.rebuilds(recorded: wish.rebuildArguments) == wish.rebuilds)
@@ -342,7 +342,7 @@ import Testing
         #expect(plan.steps[1].isOneWay)
     }
 
-    @Test func `nothing is changed while another member is ill or quorum is gone`() {
+    @Test func `nothing is changed while another member is unhealthy or quorum is gone`() {
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv3"]?.isHealthy = false
         #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "QUORUM")
@@ -358,7 +358,7 @@ import Testing
         #expect(refusal { try decide(["kv1", "kv3", "kv4"], hosts) } == "CAUGHTUP")
     }
 
-    @Test func `a learner that an interrupted addition left is still to come`() throws {
+    @Test func `a learner left by an interrupted addition is added again`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         var ledger = ledger(["kv1", "kv2", "kv3", "kv4"])
         ledger.generation += 1
@@ -377,7 +377,7 @@ import Testing
         #expect(refusal { try decide(hosts) } == "ENGINE")
     }
 
-    @Test func `who answers for a gate passes it`() throws {
+    @Test func `an overridden safety check does not block the plan`() throws {
         var hosts = seen(["kv1", "kv2", "kv3"])
         hosts["kv3"]?.lag = MemberView.lagMax + 1
         var wish = ChangePlan.Wish(inventory: inventory, voters: ["kv1", "kv3", "kv4"])
@@ -385,7 +385,7 @@ import Testing
         #expect(try ChangePlan.decide(wish, hosts).kind == .change)
     }
 
-    @Test func `an even number of voters must be meant`() throws {
+    @Test func `an even number of voters must be accepted explicitly`() throws {
         #expect(refusal { try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"])) } == "COUNT")
         #expect(try decide(["kv1", "kv2"], seen(["kv1", "kv2", "kv3"]), anyCount: true).kind == .change)
     }
@@ -402,7 +402,7 @@ import Testing
         #expect(refusal { try ChangePlan.decide(.init(inventory: moved), seen(["kv1", "kv2", "kv3"])) } == "MEMBERS")
     }
 
-    @Test func `the hash of a plan tells plans apart`() throws {
+    @Test func `different plans have different hashes`() throws {
         let one = try decide(["kv1", "kv3", "kv4"], seen(["kv1", "kv2", "kv3"]))
         let other = try decide(["kv1", "kv2", "kv4"], seen(["kv1", "kv2", "kv3"]))
         #expect(one.hash != other.hash)

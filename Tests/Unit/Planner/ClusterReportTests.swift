@@ -1,4 +1,4 @@
-// The verdict about a cluster: its level, text and exit code, from what its members report.
+// A cluster's health level, text and exit code, derived from its members' reports.
 
 import Inventory
 import InventorySupport
@@ -39,7 +39,7 @@ import Testing
     }
 
     static let cases: [Case] = [
-        Case(testDescription: "all is well", views: [leading, good, good], name: "HEALTHY", exitCode: 0),
+        Case(testDescription: "healthy", views: [leading, good, good], name: "HEALTHY", exitCode: 0),
         Case(
             testDescription: "one down", views: [leading, down, good], name: "AT-RISK", exitCode: 12,
             reason: "1 of 3 voters are missing; 0 more may fail"),
@@ -47,12 +47,13 @@ import Testing
             testDescription: "two down", views: [leaderless, down, down], name: "NO-QUORUM", exitCode: 13,
             reason: "0 of 3 voters are healthy, 2 are needed"),
         Case(testDescription: "all down", views: [down, down, down], name: "NO-QUORUM", exitCode: 13),
-        Case(testDescription: "nobody can be verified", views: [silent, silent, silent], name: "UNKNOWN", exitCode: 14),
+        Case(testDescription: "no certificate can be verified", views: [silent, silent, silent], name: "UNKNOWN", exitCode: 14),
         Case(testDescription: "one is down, two may serve", views: [silent, down, silent], name: "UNKNOWN", exitCode: 14),
         Case(testDescription: "two are down, one may serve", views: [down, silent, down], name: "NO-QUORUM", exitCode: 13),
-        Case(testDescription: "one answers and has no leader", views: [leaderless, silent, silent], name: "NO-QUORUM", exitCode: 13),
+        Case(testDescription: "one responds without a leader", views: [leaderless, silent, silent], name: "NO-QUORUM", exitCode: 13),
         Case(
-            testDescription: "nobody leads", views: [good, good, good], name: "NO-QUORUM", exitCode: 13, reason: "no healthy voter leads"),
+            testDescription: "no leader", views: [good, good, good], name: "NO-QUORUM", exitCode: 13,
+            reason: "no healthy voter is the leader"),
         Case(
             testDescription: "behind", views: [leading, MemberView(health: .healthy, facts: facts(2, applied: 749)), good],
             name: "DEGRADED", exitCode: 11, reason: "m2 is 251 entries behind"),
@@ -61,17 +62,17 @@ import Testing
             name: "HEALTHY", exitCode: 0),
         Case(
             testDescription: "store nearly full", views: [leading, MemberView(health: .healthy, facts: facts(2, store: 7 << 30)), good],
-            name: "AT-RISK", exitCode: 12, reason: "m2: the store has 7GiB of 8GiB"),
+            name: "AT-RISK", exitCode: 12, reason: "m2: the database uses 7GiB of its 8GiB quota"),
         Case(
-            testDescription: "certificate about to end", views: [leading, good, good],
+            testDescription: "certificate about to expire", views: [leading, good, good],
             certificates: ["m1": month, "m2": 6 * 86_400, "m3": month], name: "AT-RISK", exitCode: 12,
-            reason: "m2: its certificate is valid for 6 d more"),
+            reason: "m2: its certificate expires in 6 d"),
         Case(
             testDescription: "certificate gone", views: [leading, good, good], certificates: ["m1": month, "m2": -1], name: "AT-RISK",
             exitCode: 12, reason: "m3: its certificate cannot be read"),
         Case(
-            testDescription: "another cluster answers", views: [leading, good, good], ledgerChange: { $0.clusterID = "0b" },
-            name: "UNKNOWN", exitCode: 14, reason: "cluster a answers, the ledger says 0b"),
+            testDescription: "another cluster responds", views: [leading, good, good], ledgerChange: { $0.clusterID = "0b" },
+            name: "UNKNOWN", exitCode: 14, reason: "cluster ID mismatch: members report a, the ledger has 0b"),
         Case(
             testDescription: "interrupted bootstrap", views: [leading, good, good], ledgerChange: { $0.state = .pending },
             name: "UNKNOWN", exitCode: 14),
@@ -92,7 +93,7 @@ import Testing
         return ClusterReport(inventory, ledger, named, certificates: certificates)
     }
 
-    @Test(arguments: cases) func `the worst wins`(_ example: Case) throws {
+    @Test(arguments: cases) func `the worst finding determines the health level`(_ example: Case) throws {
         let report = try report(example.views, example.certificates, example.ledgerChange)
         #expect(report.level.name == example.name && report.exitCode == example.exitCode, "\(report.text)")
         #expect(report.detailedExitCode == example.detailed ?? example.exitCode)
@@ -100,12 +101,12 @@ import Testing
         if example.name == "HEALTHY" { #expect(report.reasons == []) } else { #expect(report.reasons != []) }
     }
 
-    @Test func `people read a table`() throws {
+    @Test func `the text output is a table`() throws {
         #expect(
             try report([Self.leading, Self.good, Self.down], Self.certificates).text == """
                 t  AT-RISK  voters 3 quorum 2 can lose 0   leader m1 (term 3)   rev 77
                   ! 1 of 3 voters are missing; 0 more may fail
-                  ! m3 does not answer: Connection refused
+                  ! m3 is unreachable: Connection refused
                 HOST  ROLE    STATE  VER     TERM  LAG  DB/IN-USE    LEAF  ENDPOINT
                 m1    leader  ok     3.5.21  3     -    66 kB/33 kB  30 d  https://127.0.0.1:1001
                 m2    voter   ok     3.5.21  3     0    66 kB/33 kB  30 d  https://127.0.0.1:2001
@@ -114,18 +115,18 @@ import Testing
                 """)
     }
 
-    @Test func `programs read JSON`() throws {
+    @Test func `the JSON output matches the golden file`() throws {
         let json = try report([Self.leading, Self.good, Self.down], Self.certificates).json
         #expect(Golden.difference(RealTools.root + "/Tests/Unit/Planner/Data/status.json", PrettyJSON.text(json)) == nil)
     }
 
-    @Test func `a cluster of one has nobody to lose`() throws {
+    @Test func `a single member is healthy with zero failure tolerance`() throws {
         let inventory = try inventory("metadata: {name: t}\nspec: {hosts: {m1: 127.0.0.1}, supervisor: processes}")
         let report = ClusterReport(inventory, nil, ["m1": Self.leading], certificates: nil)
         #expect(report.level == .healthy && report.tolerance == 0)
     }
 
-    // MARK: Members are the ledger's
+    // MARK: The ledger defines the membership
 
     private static let spare = """
         metadata: {name: t}
@@ -143,14 +144,14 @@ import Testing
         return ClusterReport(inventory, evidence, views)
     }
 
-    @Test func `a host that was replaced is not down, and the inventory is what differs`() throws {
+    @Test func `a replaced host is reported as drift, not as down`() throws {
         let report = try replaced(["m1": Self.leading, "m3": Self.good, "m4": Self.good])
         #expect(report.level == .healthy && report.voters == 3 && report.tolerance == 1 && report.detailedExitCode == 10, "\(report.text)")
         #expect(report.rows.map(\.role) == ["leader", "spare", "voter", "voter"])
         #expect(report.drift.count == 2 && report.drift[0].contains("m2 is not a member") && report.drift[1].contains("write role: voter"))
     }
 
-    @Test func `a member that the inventory has lost is shown and counted`() throws {
+    @Test func `a member that is missing from the inventory is shown and counted`() throws {
         let inventory = try inventory("metadata: {name: t}\nspec: {hosts: {m1: 10.0.0.1, m3: 10.0.0.3}, policy: {evenVoters: true}}")
         var evidence = ClusterReport.Evidence()
         evidence.ledger = Ledger(
@@ -162,7 +163,7 @@ import Testing
         #expect(report.drift.contains { $0.contains("m4 (https://10.0.0.4:2380)") })
     }
 
-    @Test func `who sees nobody says so and calls nothing healthy`() throws {
+    @Test func `the state is unknown if nothing is reachable`() throws {
         let inventory = try inventory(Self.spare)
         var evidence = ClusterReport.Evidence()
         evidence.isBlind = true
@@ -170,20 +171,20 @@ import Testing
         #expect(report.level == .unknown && report.exitCode == 14)
     }
 
-    @Test func `a member whose agent is silent is not said to be well`() throws {
+    @Test func `a member with an unreachable agent makes the cluster degraded`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ silent: Set<String>) -> ClusterReport {
             let evidence = ClusterReport.Evidence(silentAgents: silent, isBlind: silent.count == 4)
             return ClusterReport(inventory, evidence, ["m1": Self.leading, "m2": Self.good, "m3": Self.good])
         }
-        #expect(report(["m4"]).level == .healthy && report(["m4"]).notes == ["the agent of m4 does not answer"], "it has no member")
+        #expect(report(["m4"]).level == .healthy && report(["m4"]).notes == ["the agent on m4 is unreachable"], "it has no member")
         for silent in [["m2"], ["m1", "m2", "m3", "m4"]] as [Set<String>] {
             let report = report(silent)
-            #expect(report.exitCode == 11 && report.reasons.first?.contains("nobody looks after disks") == true, "\(report.text)")
+            #expect(report.exitCode == 11 && report.reasons.first?.contains("are not monitored") == true, "\(report.text)")
         }
     }
 
-    @Test func `an inventory that was overtaken is not offered to be applied`() throws {
+    @Test func `applying an outdated inventory is not suggested`() throws {
         let inventory = try inventory(Self.spare)
         var evidence = ClusterReport.Evidence()
         evidence.ledger = Ledger(
@@ -197,7 +198,7 @@ import Testing
         #expect(drift().contains("older than the one in effect") && !drift().contains("applies it"), "\(drift())")
     }
 
-    @Test func `a member that waits for its disk is a risk`() throws {
+    @Test func `a slow disk puts the cluster at risk`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ milliseconds: UInt64) -> ClusterReport {
             var evidence = ClusterReport.Evidence()
@@ -211,7 +212,7 @@ import Testing
         #expect(slow.reasons.contains { $0.hasPrefix("m3: its disk is slow") }, "\(slow.text)")
     }
 
-    @Test func `what is wrong with a host is a risk, what differs is told, and what is its own is left alone`() throws {
+    @Test func `host findings are a risk, while drift and local overrides are only reported`() throws {
         let inventory = try inventory(Self.spare)
         func report(_ change: (inout ClusterReport.Evidence) -> Void) -> ClusterReport {
             var evidence = ClusterReport.Evidence()
@@ -233,10 +234,10 @@ import Testing
         let differs = report { $0.take(["m2": page]) }
         #expect(differs.level == .healthy && differs.exitCode == 0 && differs.detailedExitCode == 10, "\(differs.text)")
         let own = report { $0.ownSettings = ["m3": ["/etc/covey/t/server.d/a.yaml (log-level)"]] }
-        #expect(own.level == .healthy && own.detailedExitCode == 0 && own.notes.first?.contains("m3 has settings of its own") == true)
+        #expect(own.level == .healthy && own.detailedExitCode == 0 && own.notes.first?.contains("m3 has local overrides") == true)
     }
 
-    @Test func `an upgrade that is half done is told, with both ways out of it`() throws {
+    @Test func `a partial upgrade is reported with how to finish or revert it`() throws {
         let all = ["m1": Self.leading, "m2": Self.good, "m3": Self.good]
         func drift(_ slots: [String: String]) throws -> [String] {
             var evidence = ClusterReport.Evidence()
@@ -246,22 +247,23 @@ import Testing
         #expect(try drift(["m1": "1.0-a", "m2": "1.0-a", "m3": ""]).isEmpty)
         #expect(
             try drift(["m1": "1.0-a", "m2": "1.1-b", "m3": "1.0-a"])
-                == ["members run different programs (m1, m3 1.0-a; m2 1.1-b): covey upgrade continues, covey rollback goes back"])
+                == ["members run different releases (m1, m3 1.0-a; m2 1.1-b): finish with covey upgrade, or revert with covey rollback"])
     }
 
-    @Test func `without a quorum it is said who brings it back`() throws {
+    @Test func `quorum loss names the members that can restore it`() throws {
         let report = try report([Self.leaderless, Self.down, Self.down], Self.certificates)
-        #expect(report.reasons.contains("1 of these bring it back: m2, m3"), "m1 is there and waits")
+        #expect(report.reasons.contains("to restore quorum, bring back 1 of: m2, m3"), "m1 is there and waits")
         let split = try self.report([Self.leaderless, Self.leaderless, Self.leaderless], Self.certificates)
         #expect(
-            split.reasons.contains { $0.hasPrefix("3 of 3 answer, and they elect no leader") }, "nobody can be started: \(split.reasons)")
+            split.reasons.contains { $0.hasPrefix("3 of 3 are reachable but cannot elect a leader") }, "no member is down: \(split.reasons)"
+        )
     }
 
-    @Test func `of a pipe each change is a line, and no change is none`() throws {
+    @Test func `watch output has one line per change`() throws {
         let all = ["m1": Self.leading, "m3": Self.good, "m4": Self.good]
         let first = try replaced(all)
         #expect(first.changes(since: nil).first == "t  HEALTHY  voters 3 healthy 3 can lose 1")
-        #expect(first.changes(since: nil).contains("m2  no member"))
+        #expect(first.changes(since: nil).contains("m2  not a member"))
         #expect(first.changes(since: first).isEmpty)
         let second = try replaced(all.merging(["m4": Self.down]) { $1 })
         let lines = second.changes(since: first)

@@ -9,7 +9,7 @@ import Testing
 @Suite struct ElectionWatchTests {
     private static let second: UInt64 = 1_000_000_000
 
-    /// Looks a quarter of a minute apart, each with the term and the operation there was; told ten seconds after the last.
+    /// Polls every 15 seconds with the given terms and operations, and returns the report ten seconds after the last poll.
     private func told(_ looks: [(term: UInt64, operation: AgentPB.Operation?)]) -> AgentPB.Elections? {
         var watch = ElectionWatch()
         for (number, look) in looks.enumerated() {
@@ -19,20 +19,20 @@ import Testing
         return watch.told(at: UInt64(100 + 15 * (looks.count - 1) + 10) * Self.second)
     }
 
-    @Test func `a higher term than before is an election, and the first look is none`() throws {
-        #expect(told([(0, nil)]) == nil, "nobody answered")
+    @Test func `a higher term is an election, except at the first poll`() throws {
+        #expect(told([(0, nil)]) == nil, "no member responded")
         #expect(told([(7, nil), (7, nil)]) == AgentPB.Elections(term: 7, looked: 10, hasElected: false))
         #expect(told([(7, nil), (8, nil), (8, nil)]) == AgentPB.Elections(term: 8, looked: 10, hasElected: true, elected: 25))
     }
 
-    @Test func `what happened while nobody answered is seen when somebody does`() throws {
+    @Test func `an election during an outage is detected afterwards`() throws {
         #expect(told([(7, nil), (0, nil), (9, nil)]) == AgentPB.Elections(term: 9, looked: 10, hasElected: true, elected: 10))
         #expect(told([(7, nil), (0, nil)]) == AgentPB.Elections(term: 7, looked: 25, hasElected: false))
     }
 
-    @Test func `what an operation does is no election to be afraid of`() throws {
+    @Test func `elections during an operation do not count`() throws {
         let open = AgentPB.Operation(id: "a", state: "open", changed: 900)
-        // It ended between the looks at 1000 and 1015.
+        // It ended between the polls at 1000 and 1015.
         let ended = AgentPB.Operation(id: "a", state: "done", changed: 1_004)
         let longAgo = AgentPB.Operation(id: "a", state: "done", changed: 999)
         #expect(told([(7, nil), (8, open)])?.hasElected == false)
@@ -49,14 +49,14 @@ import Testing
         return seen
     }
 
-    @Test func `of all agents the last election counts`() throws {
+    @Test func `the latest election that any agent saw counts`() throws {
         let agents = [agent(8, looked: 3, elected: 40), agent(8, looked: 12, elected: 33), agent(8, looked: 1)]
         #expect(ElectionWatch.secondsSince(term: 8, agents, now: 5_000) == 33)
         #expect(ElectionWatch.secondsSince(term: 8, [agent(8, looked: 1), AgentPB.ObserveResponse()], now: 5_000) == nil)
-        #expect(ElectionWatch.secondsSince(term: 8, [], now: 5_000) == nil, "nobody has looked")
+        #expect(ElectionWatch.secondsSince(term: 8, [], now: 5_000) == nil, "no agent has polled")
     }
 
-    @Test func `a term no agent knows is an election after their last look, unless an operation held the cluster since`() throws {
+    @Test func `a term that no agent has seen is a new election, unless an operation held the lock`() throws {
         #expect(ElectionWatch.secondsSince(term: 9, [agent(8, looked: 9), agent(7, looked: 2)], now: 5_000) == 0)
         #expect(ElectionWatch.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_990), agent(8, looked: 9)], now: 5_000) == nil)
         #expect(ElectionWatch.secondsSince(term: 9, [agent(8, looked: 9, ended: 4_989)], now: 5_000) == 0)

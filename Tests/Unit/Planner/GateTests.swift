@@ -5,8 +5,7 @@ import Testing
 
 @testable import Planner
 
-/// The conditions for changing members, without I/O. Every gate passes for a healthy cluster, and each refuses one particular
-/// problem.
+/// The safety checks for membership changes, without I/O. All pass for a healthy cluster, and each fails for one particular problem.
 @Suite struct GateTests {
     private static let month: Int64 = 30 * 86_400
 
@@ -37,7 +36,7 @@ import Testing
         return GateContext(inventory: inventory, ledger: ledger, coming: ["kv4"], leaving: ["kv2"], isResuming: resuming)
     }
 
-    @Test func `who was elected since the first look stops it, and the same leader does not`() throws {
+    @Test func `an election since the first observation fails the QUORUM check`() throws {
         var (context, facts) = (try context(), Self.facts())
         for name in facts.voters.keys { facts.voters[name]?.term = 7 }
         func quorum() -> GateVerdict? { context.verdicts(facts).first { $0.gate == .quorum } }
@@ -45,9 +44,9 @@ import Testing
         context.termBefore = 7
         #expect(quorum()?.passes == true)
         facts.voters["kv3"]?.term = 8
-        #expect(quorum()?.passes == false && quorum()?.evidence == "there was an election a moment ago (term 7, now 8)")
+        #expect(quorum()?.passes == false && quorum()?.evidence == "a leader election just occurred (term 7, now 8)")
         facts.voters["kv3"]?.isHealthy = false
-        #expect(quorum()?.passes == true, "whoever is not healthy has no say")
+        #expect(quorum()?.passes == true, "an unhealthy member's term is ignored")
     }
 
     @Test func `a member whose data differs may leave, unless it leads or only one other stays`() throws {
@@ -59,19 +58,19 @@ import Testing
         #expect(try hash()?.passes == false, "the newcomer would get its data")
         for name in facts.voters.keys { facts.voters[name]?.leaderID = 1 }
         facts.voters["kv3"]?.isHealthy = false
-        #expect(try hash()?.passes == false, "nobody knows which of the two is right")
+        #expect(try hash()?.passes == false, "two members cannot show which one is right")
     }
 
-    @Test func `a clock nobody keeps is told, and refuses nothing`() throws {
+    @Test func `an unsynchronized clock is reported but passes`() throws {
         var facts = Self.facts()
         func clock() throws -> GateVerdict? { try context().verdicts(facts).first { $0.gate == .clock } }
         #expect(try clock()?.evidence == "within 0 ms")
         for name in ["kv2", "kv1"] { facts.hosts[name]?.isClockKept = false }
         #expect(try clock()?.passes == true)
-        #expect(try clock()?.evidence == "within 0 ms; no time service keeps the clock of kv1, kv2, says the kernel")
+        #expect(try clock()?.evidence == "within 0 ms; clock is not NTP-synchronized on kv1, kv2")
     }
 
-    @Test func `half a minute without an election is waited for, but by who goes on`() throws {
+    @Test func `a new operation waits 30 seconds after an election, and a resumed one does not`() throws {
         var facts = Self.facts()
         func wait(resuming: Bool = false) throws -> Int64? { try context(resuming: resuming).secondsUntilQuiet(facts) }
         #expect(try wait() == nil, "none was seen")
@@ -80,7 +79,7 @@ import Testing
             #expect(try wait() == left)
             let verdict = try context().verdicts(facts).first { $0.gate == .quorum }
             #expect(verdict?.passes == false)
-            #expect(verdict?.evidence.contains("an election \(age) s ago") == true, "\(verdict?.evidence ?? "")")
+            #expect(verdict?.evidence.contains("leader election \(age) s ago") == true, "\(verdict?.evidence ?? "")")
             #expect(try wait(resuming: true) == nil)
             #expect(try context(resuming: true).verdicts(facts).first { $0.gate == .quorum }?.passes == true)
         }
@@ -88,14 +87,14 @@ import Testing
         #expect(try wait() == nil)
     }
 
-    @Test func `who fell behind a moment ago must stay level for ten seconds, but not who goes or is gone on with`() throws {
+    @Test func `lag must settle for ten seconds, except for leaving members and resumed operations`() throws {
         var facts = Self.facts()
         func caughtUp(_ context: GateContext) -> GateVerdict? { context.verdicts(facts).first { $0.gate == .caughtUp } }
         #expect(try context().waits(facts).isEmpty)
         facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 3), .init(name: "kv1", lag: 300, seconds: 6)]
         let wait = try #require(try context().waits(facts).first)
         #expect(wait.gate == .caughtUp && wait.seconds == 7)
-        #expect(wait.text == "kv3 was 400 entries behind 3 s ago; waits 7 s to see that it stays level")
+        #expect(wait.text == "kv3 was 400 entries behind 3 s ago; waiting 7 s for replication lag to settle")
         #expect(try caughtUp(context())?.passes == false)
         #expect(try caughtUp(context())?.evidence == "kv3 was 400 entries behind 3 s ago")
         #expect(try context(resuming: true).waits(facts).isEmpty)
@@ -108,20 +107,21 @@ import Testing
         facts.stragglers = [.init(name: "kv2", lag: 400, seconds: 3)]
         #expect(try context().waits(facts).isEmpty, "it leaves")
         facts.stragglers.append(.init(name: "kv3", lag: 300, seconds: 6))
-        #expect(try context().waits(facts).map(\.seconds) == [4], "who leaves does not hide who stays")
+        #expect(try context().waits(facts).map(\.seconds) == [4], "a leaving member does not mask another one's lag")
         facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 10)]
         #expect(try context().waits(facts).isEmpty && caughtUp(context())?.passes == true)
         facts.voters["kv3"]?.lag = 251
-        #expect(try context().waits(facts).map(\.text) == ["kv3 is 251 entries behind; waits 10 s for it to catch up"])
-        #expect(try caughtUp(context(resuming: true))?.evidence == "kv3 is 251 entries behind", "half a change has its limits too")
+        #expect(try context().waits(facts).map(\.text) == ["kv3 is 251 entries behind; waiting 10 s for it to catch up"])
+        #expect(
+            try caughtUp(context(resuming: true))?.evidence == "kv3 is 251 entries behind", "current lag also fails a resumed operation")
         #expect(restart.waits(facts).isEmpty)
         facts.sinceElection = 4
         facts.voters["kv3"]?.lag = 0
         facts.stragglers = [.init(name: "kv3", lag: 400, seconds: 0)]
-        #expect(try context().waits(facts).map(\.seconds) == [26, 10], "both are told, the longer one is waited for")
+        #expect(try context().waits(facts).map(\.seconds) == [26, 10], "both waits are reported")
     }
 
-    @Test func `one host that is wrong about a name is not told a hundred times`() throws {
+    @Test func `a long list of failed connections is shortened`() throws {
         var facts = Self.facts()
         facts.ways = .init(tried: 40, closed: (1...9).map { "kv\($0) does not reach kv4 port 2378: refused" })
         let verdict = try #require(try context().verdicts(facts).first { $0.gate == .certificates })
@@ -130,10 +130,10 @@ import Testing
         #expect(verdict.next.hasSuffix("covey preflight"))
         facts.ways.closed = []
         let good = try #require(try context().verdicts(facts).first { $0.gate == .certificates })
-        #expect(good.passes && good.evidence == "valid for 30 d or more, 40 ways between hosts are open")
+        #expect(good.passes && good.evidence == "valid for 30 d or more, 40 connections between hosts verified")
     }
 
-    @Test func `members are not changed when two backups were missed, and one may be`() throws {
+    @Test func `two missed backups fail the BACKUP check, and one does not`() throws {
         var context = try context()
         context.inventory = try inventory(
             "metadata: {name: main}\nspec:\n  backup: {targets: {near: /srv/backup}}\n  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
@@ -149,7 +149,7 @@ import Testing
         #expect(Gate.backup.canBeOverridden)
     }
 
-    @Test func `a gate nothing can judge is told as such`() throws {
+    @Test func `a check with nothing to evaluate is shown as informational`() throws {
         let report = GateReport(verdicts: try context().verdicts(Self.facts()), overrides: Overrides())
         let line = report.text.split(separator: "\n").first { $0.hasPrefix("BACKUP") }
         #expect(line?.contains("  -  ") == true, "\(report.text)")
@@ -202,28 +202,28 @@ import Testing
             $0.hosts["kv1"]?.freeBytes = 30 << 30
         },
         Case(.disk, "fdatasync on kv3 takes 26 ms") { $0.hosts["kv3"]?.syncTime = 26_000_000 },
-        Case(.certificates, "the peer certificate of kv2 is valid for 6 d more") { $0.voters["kv2"]?.certificates?["peer"] = 6 * 86_400 },
+        Case(.certificates, "the peer certificate of kv2 expires in 6 d") { $0.voters["kv2"]?.certificates?["peer"] = 6 * 86_400 },
         Case(.certificates, "the server certificate of kv1 has expired") { $0.voters["kv1"]?.certificates?["server"] = 0 },
-        Case(.certificates, "kv3 shows clients another certificate") { $0.voters["kv3"]?.showsItsCertificate = false },
+        Case(.certificates, "kv3 serves a certificate that differs") { $0.voters["kv3"]?.showsItsCertificate = false },
         Case(.certificates, "kv3 does not reach kv2 port 2378: refused") {
             $0.ways = .init(tried: 12, closed: ["kv3 does not reach kv2 port 2378: refused"])
         },
-        Case(.quorum, "quiet for 18 s more") { $0.sinceElection = 12 },
+        Case(.quorum, "stable for another 18 s") { $0.sinceElection = 12 },
         Case(.clock, "the clock of kv4 differs by 501 ms") { $0.hosts["kv4"]?.clock.offset = 501_000_000 },
-        Case(.version, "agents of different versions: kv1 1.0") { $0.hosts["kv4"]?.agentVersion = "1.1" },
-        Case(.version, "servers of different versions") { $0.voters["kv2"]?.version = "3.4.23" },
+        Case(.version, "agents have different versions: kv1 1.0") { $0.hosts["kv4"]?.agentVersion = "1.1" },
+        Case(.version, "servers have different versions") { $0.voters["kv2"]?.version = "3.4.23" },
     ]
 
     private func report(_ facts: GateFacts, _ overrides: Overrides = Overrides()) throws -> GateReport {
         GateReport(verdicts: try context().verdicts(facts), overrides: overrides)
     }
 
-    @Test func `a good cluster passes all gates`() throws {
+    @Test func `a healthy cluster passes all checks`() throws {
         let report = try report(Self.facts())
         #expect(report.refusals.isEmpty && report.verdicts.map(\.gate) == Gate.change, "\(report.text)")
     }
 
-    @Test(arguments: cases) func `one thing wrong refuses, by the gate that is about it`(_ example: Case) throws {
+    @Test(arguments: cases) func `each problem fails exactly its own check`(_ example: Case) throws {
         var facts = Self.facts()
         example.change(&facts)
         let report = try report(facts)
@@ -233,13 +233,13 @@ import Testing
         guard example.gate.canBeOverridden else {
             var forced = Overrides()
             forced.gates = Set(Gate.allCases.map(\.rawValue))
-            return #expect(try self.report(facts, forced).refusals.map(\.gate) == [example.gate], "nobody overrides it")
+            return #expect(try self.report(facts, forced).refusals.map(\.gate) == [example.gate], "it cannot be overridden")
         }
         let overrides = try Overrides([example.gate.rawValue], reason: "a test")
         #expect(try self.report(facts, overrides).refusals.isEmpty)
     }
 
-    @Test func `the middle of an operation is expected when it is resumed, and only then`() throws {
+    @Test func `a partial membership change is accepted only when resuming`() throws {
         var facts = Self.facts()
         let midway = [Self.listed(1), Self.listed(2), Self.listed(3), Self.listed(4, learner: true, name: "")]
         for name in facts.voters.keys { facts.voters[name]?.members = midway }
@@ -252,7 +252,7 @@ import Testing
         #expect(removed?.passes == true, "\(removed?.evidence ?? "")")
     }
 
-    @Test func `an override names its gate and its reason`() throws {
+    @Test func `an override needs an overridable check and a reason`() throws {
         #expect(try Overrides(["g-disk"], reason: "slow on purpose").arguments == ["--override=DISK", "--reason=slow on purpose"])
         #expect(throws: Overrides.Misused.self) { try Overrides(["DISK"], reason: "") }
         for firm in ["MEMBERS", "HASH", "IDENTITY", "LEDGER", "FENCE", "ALL"] {

@@ -1,4 +1,4 @@
-// When certificates are renewed, which host's turn it is, which folders are kept, and what people are told.
+// When certificates are renewed, in which order of hosts, which directories are kept, and which warnings are shown.
 
 import Testing
 
@@ -25,32 +25,32 @@ import Testing
         #expect(last < rules.due(begin, end) + 2 * Self.day, "all have begun long before the end")
     }
 
-    @Test func `its age, by days`() {
+    @Test func `a certificate's age category by day`() {
         let table: [(days: Int64, age: RenewalRules.Age)] = [
             (-1, .fresh), (19, .fresh), (20, .due), (26, .due), (27, .ending), (29, .ending), (30, .expired), (99, .expired),
         ]
         for (days, age) in table { #expect(rules.age(0, 30 * Self.day, now: days * Self.day) == age, "\(days)") }
     }
 
-    @Test func `one that lives longer than the inventory wants is due when one of the wanted life would be`() {
+    @Test func `a certificate that outlives the configured lifetime is due by that lifetime`() {
         #expect(rules.due(0, 365 * Self.day) == 355 * Self.day)
         #expect(rules.due(0, Self.day) == 16 * 3600, "and a short one by its own life")
     }
 
-    @Test func `an operation under way puts it off, but not into the last tenth`() {
+    @Test func `an open operation delays renewal, except in the last tenth of the lifetime`() {
         #expect(rules.mayBegin(.due, isBusy: false))
         #expect(!rules.mayBegin(.due, isBusy: true))
         #expect(rules.mayBegin(.ending, isBusy: true) && rules.mayBegin(.expired, isBusy: true))
     }
 
-    @Test func `one host at a time, and none in the minute of another`() {
+    @Test func `hosts renew one at a time, a minute apart`() {
         var turns = RenewalTurns()
         #expect(turns.begin("kv1", now: 1000) == nil)
         #expect(turns.begin("kv2", now: 1059) == "kv1")
-        #expect(turns.begin("kv1", now: 1030) == nil, "it may ask again, and its minute begins anew")
+        #expect(turns.begin("kv1", now: 1030) == nil, "a repeated request extends the reservation")
         #expect(turns.begin("kv2", now: 1089) == "kv1")
         #expect(turns.begin("kv2", now: 1090) == nil)
-        #expect(turns.begin("kv3", now: 500) == nil, "a clock that was set back holds nobody up for long")
+        #expect(turns.begin("kv3", now: 500) == nil, "a clock that was set back does not block renewal")
     }
 
     @Test func `generations are kept for a day after the next one was made`() {
@@ -59,10 +59,10 @@ import Testing
         #expect(TLSGenerations.old(names, current: "tls-200000-cc", now: 200_000 + 86_401) == ["tls-100-aa", "tls-200-bb"])
         #expect(
             TLSGenerations.old(names, current: "tls-200000-cc", now: 250_000 + 86_401)
-                == ["tls-100-aa", "tls-200-bb", "tls-250000-dd"], "one that was given up goes too; the one in use never")
+                == ["tls-100-aa", "tls-200-bb", "tls-250000-dd"], "an abandoned directory is removed too, but never the current one")
     }
 
-    @Test func `people are told from the day it is due, unless it renews itself`() {
+    @Test func `a due certificate causes a warning, unless it renews automatically`() {
         func news(_ days: Int64, itself: Bool, _ failure: String? = nil) -> CertificateNews {
             let left = (30 - days) * Self.day
             let age = rules.age(0, 30 * Self.day, now: days * Self.day)
@@ -71,9 +71,9 @@ import Testing
         }
         #expect(news(6, itself: false).level == .good)
         #expect(news(21, itself: false).level == .warn)
-        #expect(news(21, itself: false).text == "certificate peer valid for 9d more, run: covey certs renew kv1")
+        #expect(news(21, itself: false).text == "certificate peer expires in 9d, run: covey certs renew kv1")
         #expect(news(21, itself: true).level == .good)
-        #expect(news(21, itself: true, "kv2 does not answer").text.contains("renewal failed (kv2 does not answer)"))
+        #expect(news(21, itself: true, "kv2 is unreachable").text.contains("renewal failed (kv2 is unreachable)"))
         #expect(news(28, itself: true).level == .fail)
         #expect(news(31, itself: false).text == "certificate peer expired, run: covey certs repair kv1")
     }

@@ -1,7 +1,7 @@
 import Planner
 import Testing
 
-/// One authority replaces another, wherever the rotation is interrupted.
+/// CA rotation completes, wherever it is interrupted.
 @Suite struct RotationTests {
     private typealias Shelf = Rotation.Shelf
     private typealias Host = Rotation.Host
@@ -10,8 +10,8 @@ import Testing
         Host(trusts: trusts, takes: takes ?? trusts, issuers: Set(issuers))
     }
 
-    @Test func `from nothing to nothing, each step by what is there`() {
-        // A small world that does what it is told.
+    @Test func `a full rotation derives each step from the observed state`() {
+        // A model of the hosts that executes each step.
         var shelf = Shelf(current: "CA")
         var hosts = ["a": host(["CA"], by: "CA"), "b": host(["CA"], by: "CA of a"), "c": Host(trusts: ["CA"], takes: nil, issuers: ["CA"])]
         var steps: [Rotation.Step] = []
@@ -20,7 +20,7 @@ import Testing
         while steps.last != .done {
             let step = Rotation.next(shelf, hosts, waiting: clients, mayBegin: mayBegin)
             steps.append(step)
-            // Whatever happens, nobody shows a certificate that another host does not trust.
+            // Invariant: no host presents a certificate that another host does not trust.
             let shown = Set(hosts.values.flatMap(\.issuers))
             for host in hosts.values {
                 #expect(shown.allSatisfy { issuer in host.trusts!.contains { Rotation.isOf($0, issuer) } }, "\(steps)")
@@ -48,7 +48,7 @@ import Testing
             ])
     }
 
-    @Test func `what the disk says and the wire does not is not done`() {
+    @Test func `a bundle that is on disk but not yet served does not count`() {
         let both: Set = ["CA", "CA G2"]
         let shelf = Shelf(current: "CA", next: "CA G2")
         let stale = ["a": host(both, ["CA"], by: "CA"), "b": host(both, by: "CA")]
@@ -58,7 +58,7 @@ import Testing
         #expect(Rotation.next(Shelf(current: "CA G2", former: "CA"), last, mayBegin: true) == .trust(["a"], authorities: ["CA G2"]))
     }
 
-    @Test func `a host that was away first trusts, then is certified`() {
+    @Test func `a host that was offline trusts the new CA before it gets certificates`() {
         let shelf = Shelf(current: "CA G2", former: "CA")
         let hosts = ["a": host(["CA", "CA G2"], by: "CA G2 of b"), "b": host(["CA"], by: "CA")]
         #expect(Rotation.next(shelf, hosts, mayBegin: true) == .trust(["b"], authorities: ["CA G2", "CA"]))
@@ -72,8 +72,10 @@ import Testing
             ("main peer CA", "main peer CA G2", false), ("main peer CA", "main peer CA G2 of kv1", false),
             ("main peer CA G2", "main peer CA of kv1", false),
         ])
-    func `whose certificate it is`(authority: String, issuer: String, isOf: Bool) { #expect(Rotation.isOf(authority, issuer) == isOf) }
+    func `an issuer is matched to its CA`(authority: String, issuer: String, isOf: Bool) {
+        #expect(Rotation.isOf(authority, issuer) == isOf)
+    }
 
     @Test(arguments: [("main peer CA", "main peer CA G2"), ("main peer CA G2", "main peer CA G3"), ("x G10", "x G11"), ("Gx", "Gx G2")])
-    func `no two are called alike`(name: String, next: String) { #expect(Rotation.successor(of: name) == next) }
+    func `each successor CA has a new name`(name: String, next: String) { #expect(Rotation.successor(of: name) == next) }
 }

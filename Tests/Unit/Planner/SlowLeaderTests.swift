@@ -1,4 +1,4 @@
-// When a leader with a slow disk hands over, and to which member.
+// When a leader with a slow disk transfers leadership, and to which member.
 
 import Inventory
 import TestSupport
@@ -10,7 +10,7 @@ import Testing
     private static let millisecond: UInt64 = 1_000_000
     private static let second: UInt64 = 1_000_000_000
 
-    /// 80 ms where 25 are the most; one follower at 3 ms, one at 9.
+    /// The leader takes 80 ms against a limit of 25 ms; the followers take 3 ms and 9 ms.
     private static func sight(at: UInt64, _ change: (inout SlowLeader.Sight) -> Void = { _ in }) -> SlowLeader.Sight {
         var sight = SlowLeader.Sight(
             at: at, syncTime: 80 * millisecond, syncTimeMost: 25 * millisecond,
@@ -21,7 +21,7 @@ import Testing
         return sight
     }
 
-    /// At looks ten seconds apart: whom it hands over to at which.
+    /// Polls ten seconds apart, and returns the transfer target by poll number.
     private static func moves(_ looks: Int, _ change: (Int, inout SlowLeader.Sight) -> Void = { _, _ in }) -> [Int: String] {
         var rule = SlowLeader()
         var moves: [Int: String] = [:]
@@ -32,7 +32,7 @@ import Testing
         return moves
     }
 
-    @Test func `it hands over to the quickest when it was slow four times in a row, and not again for ten minutes`() {
+    @Test func `leadership moves to the fastest voter after four slow polls, at most every ten minutes`() {
         #expect(Self.moves(60) == [3: "kv3"])
         #expect(Self.moves(64) == [3: "kv3", 63: "kv3"], "it leads again, and is as slow")
         #expect(Self.moves(5) { look, sight in if look == 1 { sight.syncTime = 25 * Self.millisecond } } == [:])
@@ -52,8 +52,8 @@ import Testing
     }
 
     static let cases: [Case] = [
-        Case("a follower has nothing to hand over", [:]) { $0.leads = false },
-        Case("not against the policy, in an operation, or paused", [:]) { $0.mayMove = false },
+        Case("a follower does nothing", [:]) { $0.leads = false },
+        Case("no transfer if disabled, paused or in an operation", [:]) { $0.mayMove = false },
         Case("one that lags is passed over", [3: "kv2"]) { $0.others[1].lag = 251 },
         Case("one whose disk is not known is passed over", [3: "kv2"]) { $0.others[1].syncTime = nil },
         Case("one that is slow as well is passed over", [3: "kv2"]) { $0.others[1].syncTime = 26 * millisecond },
@@ -61,11 +61,11 @@ import Testing
             $0.syncTime = 26 * millisecond
             $0.others = [.init(name: "kv2", id: 2, lag: 0, syncTime: 14 * millisecond)]
         },
-        Case("nobody is left", [:]) { $0.others = [] },
-        Case("equals: by name", [3: "kv2"]) { $0.others[0].syncTime = 3 * millisecond },
+        Case("no other voter is healthy", [:]) { $0.others = [] },
+        Case("ties are broken by name", [3: "kv2"]) { $0.others[0].syncTime = 3 * millisecond },
     ]
 
-    @Test(arguments: cases) func `who leads then`(_ example: Case) {
+    @Test(arguments: cases) func `the choice of the new leader`(_ example: Case) {
         #expect(Self.moves(6) { _, sight in example.change(&sight) } == example.moves)
     }
 }

@@ -21,31 +21,31 @@ import Testing
         return text + "etcd_disk_wal_fsync_duration_seconds_sum 1.5\netcd_disk_wal_fsync_duration_seconds_count \(sum)\n"
     }
 
-    @Test func `the slowest of a hundred, of what happened between two looks`() throws {
+    @Test func `the p99 covers the syncs between two samples`() throws {
         var times = SyncTimes()
         times.saw(page([1000, 0, 0, 500, 0]), at: Self.second)
-        #expect(times.slowest(at: Self.second) == nil, "one look tells nothing of the last minute")
+        #expect(times.slowest(at: Self.second) == nil, "one sample is not enough")
         times.saw(page([1190, 0, 0, 510, 0]), at: 11 * Self.second)
         // 190 of 200 in 1 ms, 10 in 16 to 32 ms: the 198th is four fifths of the way.
         let slowest = try #require(times.slowest(at: 12 * Self.second))
         #expect(slowest > 28_700_000 && slowest < 28_900_000, "\(slowest)")
     }
 
-    @Test func `all quick`() throws {
+    @Test func `a fast disk has a low p99`() throws {
         var times = SyncTimes()
         times.saw(page([0, 0, 0, 0, 0]), at: 0)
         times.saw(page([1000, 0, 0, 0, 0]), at: 10 * Self.second)
         #expect(try #require(times.slowest(at: 10 * Self.second)) <= 1_000_000)
     }
 
-    @Test func `beyond the last bound it is at least that`() throws {
+    @Test func `latencies above the last bucket report its bound`() throws {
         var times = SyncTimes()
         times.saw(page([0, 0, 0, 0, 0]), at: 0)
         times.saw(page([0, 0, 0, 0, 200]), at: 10 * Self.second)
         #expect(times.slowest(at: 10 * Self.second) == 32_000_000)
     }
 
-    @Test func `a member that was started again counts from nought, even when it has counted further`() {
+    @Test func `a restart is detected even if the total count has grown`() {
         var times = SyncTimes()
         times.saw(page([50, 0, 0, 0, 0]), at: 0)
         times.saw(page([10, 0, 0, 60, 0]), at: 10 * Self.second)
@@ -59,7 +59,7 @@ import Testing
 
     private static let short = "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"+Inf\"} 1000\n"
 
-    @Test func `too few syncs tell nothing`() {
+    @Test func `too few syncs give no result`() {
         var times = SyncTimes()
         times.saw(page([0, 0, 0, 0, 0]), at: 0)
         times.saw(page([99, 0, 0, 0, 0]), at: 10 * Self.second)
@@ -68,7 +68,7 @@ import Testing
         #expect(times.slowest(at: 20 * Self.second) != nil)
     }
 
-    @Test func `too few because each takes so long tell what half of them took at least`() throws {
+    @Test func `few but slow syncs give a lower bound of the median`() throws {
         func told(_ counts: [UInt64], seconds: UInt64) -> UInt64? {
             var times = SyncTimes()
             times.saw(page([500, 0, 0, 0, 0]), at: 0)
@@ -83,7 +83,7 @@ import Testing
         #expect(told([0, 0, 0, 0, 0], seconds: 5) == nil)
     }
 
-    @Test func `what was slow a minute ago is forgotten`() throws {
+    @Test func `slow syncs expire after a minute`() throws {
         var times = SyncTimes()
         times.saw(page([0, 0, 0, 0, 0]), at: 0)
         for look in 1...20 {
@@ -93,7 +93,7 @@ import Testing
         }
     }
 
-    @Test func `a member that was started again begins anew`() {
+    @Test func `a restart discards earlier samples`() {
         var times = SyncTimes()
         times.saw(page([5000, 0, 0, 0, 0]), at: 0)
         times.saw(page([10, 0, 0, 0, 0]), at: 10 * Self.second)
@@ -102,7 +102,7 @@ import Testing
         #expect(times.slowest(at: 20 * Self.second) ?? 0 > 16_000_000)
     }
 
-    @Test(arguments: ["nan", "1e300", "-5", "0", "+Inf", "", "x"]) func `a page that makes no sense does no harm`(bound: String) {
+    @Test(arguments: ["nan", "1e300", "-5", "0", "+Inf", "", "x"]) func `malformed metrics are harmless`(bound: String) {
         var times = SyncTimes()
         for (look, count) in ["0", "1000", "1e300", "-3", "nan", "7"].enumerated() {
             let lines = [bound, bound, "+Inf"].map { "etcd_disk_wal_fsync_duration_seconds_bucket{le=\"\($0)\"} \(count)" }
@@ -111,7 +111,7 @@ import Testing
         }
     }
 
-    @Test func `of a member that is silent nothing is known after a while`() {
+    @Test func `the result expires when a member stops reporting`() {
         var times = SyncTimes()
         times.saw(page([0, 0, 0, 0, 0]), at: 0)
         times.saw(page([200, 0, 0, 0, 0]), at: 10 * Self.second)

@@ -2,9 +2,9 @@ import Testing
 
 @testable import Planner
 
-/// The remaining quorum is judged by which members reach each other, not by which answer the operator.
+/// Failure tolerance depends on which members reach each other, not on which respond to the operator.
 @Suite struct VoterSightTests {
-    /// Everybody sees everybody, but for these pairs: the first does not see the second.
+    /// A full mesh, except for the `blind` pairs, in which the first member is not connected to the second.
     private static func sight(_ members: [UInt64], blind: [(UInt64, UInt64)] = [], silent: Set<UInt64> = []) -> VoterSight {
         var sight = VoterSight()
         for member in members where !silent.contains(member) {
@@ -13,19 +13,19 @@ import Testing
         return sight
     }
 
-    @Test func `a voter that is cut off counts for nothing, in whichever direction`() {
+    @Test func `a partitioned voter does not count, in either direction`() {
         #expect(Self.sight([1, 2, 3]).tolerance(of: [1, 2, 3]) == 1)
         #expect(Self.sight([1, 2, 3], blind: [(3, 1), (3, 2)]).tolerance(of: [1, 2, 3]) == 0)
         #expect(Self.sight([1, 2, 3], blind: [(1, 3), (2, 3)]).group(among: [1, 2, 3]) == [1, 2])
-        #expect(Self.sight([1, 2, 3], blind: [(1, 3), (2, 3)]).tolerance(of: [1, 3]) == -1, "2 is to be removed: nobody is left")
+        #expect(Self.sight([1, 2, 3], blind: [(1, 3), (2, 3)]).tolerance(of: [1, 3]) == -1, "2 is to be removed: no quorum remains")
     }
 
-    @Test func `who does not answer the operator is judged by the others`() {
+    @Test func `an unreachable member is assessed from its peers' reports`() {
         #expect(Self.sight([1, 2, 3], silent: [3]).tolerance(of: [1, 2, 3]) == 1)
-        #expect(Self.sight([1, 2, 3], silent: [2, 3]).tolerance(of: [1, 2, 3]) == 0, "nobody says that 2 and 3 see each other")
+        #expect(Self.sight([1, 2, 3], silent: [2, 3]).tolerance(of: [1, 2, 3]) == 0, "the link between 2 and 3 is unknown")
     }
 
-    @Test func `members of every kind tell it alike`() {
+    @Test func `active peers are parsed from etcd's metric`() {
         let page = """
             # TYPE etcd_network_active_peers gauge
             etcd_network_active_peers{Local="8e9e05c52164694d",Remote="91bc3c398fb3c146"} 1

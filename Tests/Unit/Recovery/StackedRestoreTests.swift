@@ -31,7 +31,7 @@ import Testing
         ).text
     }
 
-    @Test func `a manifest tells flags and image`() {
+    @Test func `flags and image are read from a manifest`() {
         #expect(etcd.flags["name"] == "cp1" && etcd.flags["data-dir"] == "/var/lib/etcd" && etcd.flags.count == 4)
         #expect(etcd.image == "registry.k8s.io/etcd:3.6.5-0")
         #expect(StackedRestore.members(of: etcd).map(\.name) == ["cp1", "cp2"])
@@ -55,23 +55,23 @@ import Testing
         }
         #expect(
             steps(etcd) == """
-                # 1. On cp1, cp2: the API server and the member end.
+                # 1. On cp1, cp2: stop the API server and etcd.
                 mkdir -p /etc/kubernetes/set-aside
                 mv /etc/kubernetes/manifests/kube-apiserver.yaml /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/set-aside/
                 while ss -Hltn 'sport = :6443 or sport = :2379' | grep -q .; do sleep 1; done
 
                 """ + member("cp1", "https://10.0.0.1:2380") + member("cp2", "https://10.0.0.2:2380") + """
 
-                    # 3. On cp1, cp2, when all have done that: the member starts, and the API server after it.
+                    # 3. On cp1, cp2, after step 2 is done on all nodes: start etcd and the API server.
                     mv /etc/kubernetes/set-aside/etcd.yaml /etc/kubernetes/set-aside/kube-apiserver.yaml /etc/kubernetes/manifests/
 
-                    # 4. When this says ok, Kubernetes is back. The old data stays in /var/lib/etcd.before-restored-1 until you remove it.
+                    # 4. When this prints ok, Kubernetes is back. The old data stays in /var/lib/etcd.before-restored-1 until you remove it.
                     kubectl get --raw /readyz
 
                     """)
     }
 
-    @Test func `our image reads our data, and names with blanks are one word`() {
+    @Test func `Covey's image needs no export, and file names are quoted`() {
         let ours = StaticPod("    - --initial-cluster=a=https://10.0.0.1:2380\n    image: localhost/covey/etcd:3.7.0-covey0.1.0\n")
         let text = steps(ours, backup: "it's monday.db")
         #expect(!text.contains("covey util export"))

@@ -32,7 +32,7 @@ private func off(_ name: String, _ remains: Remains) -> Witness { Witness(name: 
 private func away(_ name: String) -> Witness { Witness(name: name, hasAgent: false) }
 private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its data is gone") }
 
-@Suite struct `Rescue: who is left` {
+@Suite struct `Recovery: assessment` {
     @Test func `a damaged store is not preferred, even with the longest log`() throws {
         var damaged = remains(1, 3, 10, of: 5)
         damaged.isDamaged = true
@@ -49,40 +49,42 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
 
     @Test(arguments: [
         Case(
-            testDescription: "two that are only off are started, and nothing is lost",
+            testDescription: "two stopped members are started, and nothing is lost",
             witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), off("h3", remains(3, 3, 9))],
             verdict: .isWhole(start: ["h2", "h3"])),
         Case(
             testDescription: "one disk is gone: the others are a majority",
             witnesses: [running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 9)), bare("h3")], verdict: .isWhole(start: ["h2"])),
         Case(
-            testDescription: "two hosts are away: one of them is enough",
+            testDescription: "two hosts are unreachable: one of them is enough",
             witnesses: [running("h1", remains(1, 3, 9)), away("h2"), away("h3")], verdict: .lacks(1, of: ["h2", "h3"])),
         Case(
-            testDescription: "two disks are gone: nobody can be waited for",
+            testDescription: "two disks are gone: no member can restore quorum",
             witnesses: [running("h1", remains(1, 3, 9)), bare("h2"), bare("h3")], verdict: .lacks(1, of: [])),
         Case(
-            testDescription: "an old copy has no vote",
+            testDescription: "a fenced member has no vote",
             witnesses: [running("h1", remains(1, 3, 9)), running("h2", remains(2, 3, 5, isSilent: true)), away("h3")],
             verdict: .lacks(1, of: ["h3"])),
         Case(
-            testDescription: "another cluster's data is none",
+            testDescription: "another cluster's data does not count",
             witnesses: [
                 running("h1", remains(1, 3, 9)), off("h2", remains(2, 8, 99, cluster: ClusterID(0xbad))), bare("h3"),
             ],
             verdict: .lacks(1, of: [])),
         Case(
-            testDescription: "who runs and cannot be looked into is there",
+            testDescription: "a running member without an agent counts as present",
             witnesses: [running("h1", remains(1, 3, 9)), Witness(name: "h2", hasAgent: false, isRunning: true), away("h3")],
             verdict: .isWhole(start: [])),
         Case(testDescription: "everything is gone", witnesses: [bare("h1"), bare("h2"), bare("h3")], verdict: .nothingLeft),
         Case(
-            testDescription: "nobody answers: perhaps only this machine is cut off",
+            testDescription: "no host responds: perhaps only this machine is cut off",
             witnesses: [away("h1"), away("h2"), away("h3")], verdict: .lacks(2, of: ["h1", "h2", "h3"])),
     ])
-    func `what helps`(one: Case) { #expect(Survey(one.witnesses, cluster: cluster).verdict == one.verdict) }
+    func `the assessment names what can restore quorum`(one: Case) {
+        #expect(Survey(one.witnesses, cluster: cluster).verdict == one.verdict)
+    }
 
-    @Test func `a later term counts more than a longer log, and the rest decides between equals`() {
+    @Test func `a later term counts more than a longer log, and ties prefer unfenced members that have applied more`() {
         let survey = Survey([
             off("h1", remains(1, 3, 900, of: 5)), off("h2", remains(2, 4, 12, of: 5)),
             off("h3", remains(3, 4, 12, of: 5, applied: 11)), off("h4", remains(4, 4, 12, of: 5, isSilent: true)), away("h5"),
@@ -91,16 +93,16 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
     }
 }
 
-@Suite struct `Rescue: what is lost` {
-    @Test func `entries that a majority had, and those that one had`() {
+@Suite struct `Recovery: data loss` {
+    @Test func `entries on a majority are certainly lost, and those on a minority possibly`() {
         let best = remains(1, 7, 1041, applied: 1040, vote: 2, acknowledged: [told(2, 7, 1043, vote: 2), told(3, 7, 1042, vote: 2)])
         let loss = Loss(of: best, among: [best])
         #expect(loss.certain == .init(term: 7, index: 1042))
         #expect(loss.perhaps == .init(term: 7, index: 1043))
         #expect(!loss.hasLed && loss.unsettled == 1)
         let said = loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")
-        #expect(said[0].hasPrefix("LOST FOR CERTAIN: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
-        #expect(said[1].hasPrefix("Perhaps lost: 1 change more"))
+        #expect(said[0].hasPrefix("CERTAIN DATA LOSS: 1 change that a majority had acknowledged, up to entry 1042 of term 7"))
+        #expect(said[1].hasPrefix("Possible data loss: 1 change that only a minority"))
         #expect(said.last?.hasPrefix("1 entry at the end of its log") == true)
     }
 
@@ -109,15 +111,15 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
         let best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: followers)
         let loss = Loss(of: best, among: [best])
         #expect(loss.certain == nil && loss.perhaps == nil && loss.hasLed && loss.unsettled == 0)
-        #expect(loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 led"))
-        // A vote for itself alone makes nobody a leader, and a later term has another one.
+        #expect(loss.sentences("h1", lost: ["h2", "h3"], changed: "14:03")[0].contains("h1 was the leader"))
+        // A member's own vote does not prove that it was leader, and a later term means that it was replaced.
         let alone = remains(1, 7, 1041, vote: 1)
         #expect(!Loss(of: alone, among: [alone]).hasLed)
         let deposed = remains(1, 7, 1041, vote: 1, acknowledged: followers + [told(2, 8, 1042, vote: 2)])
         #expect(!Loss(of: deposed, among: [deposed]).hasLed)
     }
 
-    @Test func `a leader is known by its own note when its followers joined after the election`() {
+    @Test func `a leader is recognized by its own record when its followers joined after the election`() {
         var best = remains(1, 7, 1041, applied: 1041, vote: 1, acknowledged: [told(2, 7, 1041), told(3, 7, 1040)])
         #expect(!Loss(of: best, among: [best]).hasLed)
         best.led = 7
@@ -130,32 +132,32 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
         let best = remains(1, 7, 1041, acknowledged: [told(2, 9, 1020), told(3, 9, 1020)])
         let loss = Loss(of: best, among: [best])
         #expect(loss.certain == .init(term: 9, index: 1020))
-        #expect(loss.sentences("h1", lost: [], changed: "14:03")[0].hasPrefix("LOST FOR CERTAIN: changes that a majority"))
+        #expect(loss.sentences("h1", lost: [], changed: "14:03")[0].hasPrefix("CERTAIN DATA LOSS: changes that a majority"))
     }
 
-    @Test func `what another survivor has is not lost for the best`() {
+    @Test func `a survivor with a shorter log implies no loss`() {
         let (first, second) = (remains(1, 7, 50, of: 5), remains(2, 7, 48, of: 5, acknowledged: [told(1, 7, 50)]))
         let loss = Loss(of: first, among: [first, second])
         #expect(loss.certain == nil && loss.perhaps == nil)
     }
 }
 
-@Suite struct `Rescue: plans` {
+@Suite struct `Recovery: plans` {
     private let plan = RecoveryPlan(
         cluster: "main", token: "main-1", made: 1_797_616_060, survivors: [.init(name: "h1", end: .init(term: 3, index: 9))],
-        lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Nothing, as far as is known."])
+        lost: ["h2", "h3"], bump: 1_000_000_000, losses: ["Expected data loss: none."])
 
-    @Test func `holds good while the hosts have what it says`() {
+    @Test func `a plan is valid only while the hosts' data is unchanged`() {
         func objection(_ witnesses: Witness...) -> String? { plan.objection(Survey(witnesses, cluster: cluster)) }
         #expect(objection(running("h1", remains(1, 3, 9)), away("h2"), bare("h3")) == nil)
         #expect(objection(off("h1", remains(1, 3, 9)), away("h2"), away("h3")) == nil)
         let back = objection(running("h1", remains(1, 3, 9)), off("h2", remains(2, 3, 12)), away("h3"))
-        #expect(back == "h2 came back, and may have what was thought lost")
+        #expect(back == "h2 came back and may have the writes that the plan would discard")
         #expect(objection(running("h1", remains(1, 3, 11)), away("h2"), away("h3"))?.contains("ends at entry 11 of term 3 now") == true)
         #expect(objection(away("h1"), away("h2"), away("h3"))?.contains("h1 cannot be read") == true)
     }
 
-    @Test func `plans and remains are read as they were written`() throws {
+    @Test func `plans and member states round-trip`() throws {
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text())) == plan)
         #expect(RecoveryPlan(try JSONValue(parsing: plan.json.text().replacing("RecoveryPlan", with: "Other"))) == nil)
         var whole = remains(1, 7, 1041, vote: 1, acknowledged: [told(2, 7, 1040, vote: 1)], isSilent: true)
@@ -166,11 +168,11 @@ private func bare(_ name: String) -> Witness { Witness(name: name, trouble: "its
     }
 
     @Test(arguments: [(977, 977, 1_000_000_000), (977, 1_200, 1_000_000_223), (5, 1, 1_000_000_000)] as [(Int64, Int64, Int64)])
-    func `revisions begin far behind all that were seen`(restored: Int64, seen: Int64, bump: Int64) {
+    func `the revision is bumped far beyond any that was seen`(restored: Int64, seen: Int64, bump: Int64) {
         #expect(RevisionJump.bump(restored: restored, seen: seen) == bump)
     }
 
-    @Test func `there is an end to revisions`() {
+    @Test func `a bump that would overflow is refused`() {
         #expect(RevisionJump.bump(restored: .max - 1_000_000_000, seen: 1) == nil)
         #expect(RevisionJump.bump(restored: 1, seen: .max) == nil)
     }

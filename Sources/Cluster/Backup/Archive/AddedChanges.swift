@@ -1,5 +1,5 @@
-// Reads the changes made after a full backup, up to the wanted revision or moment. Each revision is used once, although segments
-// may overlap. The result has the form in which a member would have stored it.
+// Reads the changes made after a full backup, up to the restore point. Each revision is used once, although segments may overlap. The
+// result is in the format in which a member stores it.
 
 import BackupModel
 import MVCC
@@ -9,19 +9,19 @@ import Protobuf
 final class AddedChanges {
     private let wish: RestoreChain.Wish
     let pairs: SpooledPairs
-    /// The lifetimes that leases were granted, in seconds.
+    /// The granted TTL of each lease, in seconds.
     private(set) var leases: [Int64: Int64] = [:]
     private(set) var count: Int64 = 0
     private(set) var revision: Int64
-    /// By when the last of these changes existed.
+    /// The time by which the last of these changes had been committed.
     private(set) var moment: Moment?
     private var sub: Int64 = 0
     /// The revision that is being read from the current segment.
     private var taking: Int64 = 0
-    /// The changes that follow are newer than the wanted point.
+    /// The restore point has been reached; later changes are ignored.
     private(set) var isComplete = false
 
-    /// Takes the changes after `revision`.
+    /// Collects the changes after `revision`.
     init(after revision: Int64, _ wish: RestoreChain.Wish, near path: String) throws(ArchiveError) {
         self.revision = revision
         self.wish = wish
@@ -53,7 +53,7 @@ final class AddedChanges {
         }
     }
 
-    /// Gives a short lifetime to leases that ended while the changes were being recorded. Their keys would otherwise stay for ever.
+    /// Gives a short TTL to leases that expired before their TTL was recorded. Their keys would otherwise never expire.
     private func noteLease(_ change: ChangeRecord) {
         // Decoding cannot fail, because it worked when the segment was read.
         guard change.kind == .put, let lease = (try? KeyValue(decoding: change.pair))?.lease, lease != 0, leases[lease] == nil else {

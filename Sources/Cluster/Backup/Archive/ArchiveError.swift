@@ -17,35 +17,35 @@ package enum ArchiveError: Error, Sendable, CustomStringConvertible {
     case segment(name: String, SegmentDamage)
     /// The snapshot itself is damaged.
     case database(path: String, BoltDamage)
-    /// The file differs from what its manifest says.
+    /// The file does not match its manifest.
     case differs(name: String, what: String)
     case manifest(BackupManifest.Unreadable)
     case chain(RestoreChain.Refusal)
     /// No backup has this name, or more than one does.
     case unknown(String)
-    /// The file is sealed, and no key was given.
+    /// The file is encrypted, and no key was given.
     case needsKey(name: String, recipients: [String])
-    /// The cluster did not answer as it should.
+    /// A request to the cluster failed, or its response was unexpected.
     case cluster(String)
-    /// Whoever wanted the file has no use for it any more.
+    /// The caller cancelled the transfer.
     case givenUp
 
     package var description: String {
         switch self {
         case .target(let error): "\(error)"
         case .disk(let error): "\(error)"
-        case .sealed(let name, let error): "\(name) cannot be opened: \(error)"
+        case .sealed(let name, let error): "\(name) cannot be decrypted: \(error)"
         case .compressed(let name, let error): "\(name): \(error)"
         case .segment(let name, let damage): "\(name): \(damage)"
         case .database(let path, let damage): "\(path): \(damage)"
-        case .differs(let name, let what): "\(name) is not what its manifest says: \(what). Use another backup"
+        case .differs(let name, let what): "\(name) does not match its manifest: \(what). Use another backup"
         case .manifest(let error): "\(error)"
         case .chain(let refusal): "\(refusal)"
         case .unknown(let what): what
         case .needsKey(let name, let recipients):
-            "\(name) is sealed to \(recipients.joined(separator: ", ")); give the file with one of their keys: --identity FILE"
+            "\(name) is encrypted to \(recipients.joined(separator: ", ")); pass one of their private keys: --identity FILE"
         case .cluster(let what): what
-        case .givenUp: "given up"
+        case .givenUp: "cancelled"
         }
     }
 }

@@ -1,5 +1,4 @@
-// The backups in a target: lists them, and turns one back into a snapshot file. `covey backup ls`, trial restores and real restores
-// use it:
+// Lists the backups in a target, and restores one to a snapshot file. `covey backup ls`, test restores and real restores use it:
 //
 //     let archive = BackupArchive(try Targets.open(settings))
 //     let contents = try archive.contents(of: "main")
@@ -42,19 +41,20 @@ package final class BackupArchive {
             } catch { throw .chain(error) }
         }
 
-        /// Finds a backup by what people type: `latest`, a revision, or the beginning of a name.
+        /// Finds a backup by user input: `latest`, a revision, or a prefix of its name.
         package func find(_ text: String) throws(ArchiveError) -> BackupManifest {
             let ascending = manifests.sorted { $0.name.taken < $1.name.taken }
             if text == "latest" {
                 guard let last = ascending.last(where: \.state.isVerified) ?? ascending.last else { throw .chain(.noBackup) }
-                // Within one history the revision tells which backup is newer, whatever the clocks of the hosts said.
+                // Within one history, the revision orders backups reliably even if the hosts' clocks differ.
                 return manifests.filter { $0.name.history == last.name.history && $0.state.isVerified == last.state.isVerified }
                     .max { $0.name < $1.name } ?? last
             }
             let found = ascending.filter { $0.name.short.hasPrefix(text) || $0.name.description == text || "\($0.name.revision)" == text }
             guard let last = found.last else { throw .unknown("there is no backup \(text); see: covey backup ls") }
             guard found.count == 1 || found.allSatisfy({ $0.name.revision == last.name.revision }) else {
-                throw .unknown("\(text) could be " + found.map(\.name.short).joined(separator: ", ") + "; give more of the name")
+                throw .unknown(
+                    "\(text) matches several backups: " + found.map(\.name.short).joined(separator: ", ") + "; use a longer prefix")
             }
             return last
         }
@@ -64,7 +64,7 @@ package final class BackupArchive {
     package struct Restored: Sendable {
         package var path: String
         package var revision: Int64
-        /// By when the last change existed, or when the backup was taken if there are no changes.
+        /// The time of the last change, or of the backup if no changes were applied.
         package var moment: Moment
         /// How many changes were added to the full backup.
         package var changes: Int64
@@ -101,8 +101,7 @@ package final class BackupArchive {
 
     package typealias Progress = (_ done: Int64, _ all: Int64) throws(ArchiveError) -> Void
 
-    /// Writes a snapshot file to `path`. When changes are added, a second file of the same size exists for a while. `progress` may end it
-    /// early by an error.
+    /// Writes a snapshot file to `path`. Applying changes temporarily needs a second file of the same size. `progress` may throw to cancel.
     package func restore(
         _ chain: RestoreChain, with identities: [AgeIdentity], to path: String, progress: Progress = { _, _ in }
     ) throws(ArchiveError) -> Restored {
@@ -174,7 +173,7 @@ package final class BackupArchive {
         return BundledFile.read(bytes)
     }
 
-    /// The files besides the data that a new operator needs; empty when the backup has none.
+    /// The files other than the data that are needed to rebuild the cluster; empty if the backup has none.
     package func operatorFiles(of manifest: BackupManifest, with identities: [AgeIdentity]) throws(ArchiveError) -> [BundledFile] {
         guard let stored = manifest.operatorBundle else { return [] }
         if manifest.isSealed && identities.isEmpty { throw .needsKey(name: manifest.name.short, recipients: manifest.recipients) }
@@ -182,12 +181,14 @@ package final class BackupArchive {
         var bytes: [UInt8] = []
         while let piece = try reader.next() {
             bytes += piece
-            guard bytes.count <= BundledFile.bytesMax else { throw .differs(name: manifest.operatorName, what: "it is far too long") }
+            guard bytes.count <= BundledFile.bytesMax else {
+                throw .differs(name: manifest.operatorName, what: "it exceeds the size limit")
+            }
         }
         try compare(reader.stored, stored, manifest.operatorName)
         guard let files = BundledFile.read(bytes) else { throw .differs(name: manifest.operatorName, what: "it is not an archive") }
         guard let sealed = files.first(where: { $0.name == BundledFile.sealedAuthorities }) else { return files }
-        // The key that verifies a backup opens everything except the authorities.
+        // The key used for verification decrypts everything except the CAs.
         guard let authorities = try? Self.opened(sealed.bytes, identities) else { return files }
         return files.filter { $0.name != sealed.name } + authorities
     }

@@ -10,20 +10,19 @@ extension BackupWork {
         package var order: BackupOrder
         /// The name of this host, which is also the name of its member.
         package var host: String
-        /// The addresses at which members answer clients.
+        /// The members' client URLs.
         package var endpoints: [String]
         package var tls: ClientConfiguration.TLS?
-        /// For clusters with users.
+        /// Credentials, if the cluster has authentication enabled.
         package var login: ClientConfiguration.Credentials?
-        /// A folder on this host for copies and trials, which nobody else may use.
+        /// A private directory on this host for snapshot copies and test restores.
         package var folder: String
         /// The path of `covey`.
         package var program: String
         package var programVersion: String
         package var inventoryDigest: String
         package var inventoryGeneration: Int64
-        /// Returns the files besides the data that a new operator needs. This is called for each backup, because they change over
-        /// time.
+        /// Returns the files other than the data that are needed to rebuild the cluster. Called for each backup, because they change.
         package var operatorFiles: @Sendable () -> [BundledFile] = { [] }
         /// How many bytes must stay free on the disk.
         package var bytesFree: Int64 = 1 << 30

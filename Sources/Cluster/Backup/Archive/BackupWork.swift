@@ -1,9 +1,8 @@
-// Takes a cluster's backups, on the host whose turn it is. Changes go to every target as they happen and full backups when they are
-// due, and each is verified before it counts. This runs in a process of its own beside the agent, so that slow or large work
-// disturbs nobody.
+// Takes a cluster's backups on the elected backup host. Changes are streamed to every target, full backups follow the schedule, and
+// each is verified before it counts. This runs in its own process, so that slow or large work does not affect the agent.
 //
-//     due -> snapshot of the own member -> what do the voters say? -> sealed, sent, read back (each target) -> a member started on it
-//         -> verified -> what may go is removed
+//     due -> snapshot the local member -> collect the voters' hashes -> encrypt, upload, read back (each target) -> test restore
+//         -> verified -> prune
 
 import BackupModel
 import CoveyClient
@@ -16,7 +15,7 @@ import Protobuf
 import WAL
 
 package final class BackupWork: Sendable {
-    /// A file with this name in the folder asks for a backup now. It is deleted when the backup begins.
+    /// A file with this name in the directory requests a backup now. It is deleted when the backup starts.
     package static let wishName = "now"
     /// While a file with this name exists, no backup begins, because members are being changed or defragmented.
     package static let holdName = "hold"
@@ -35,7 +34,7 @@ package final class BackupWork: Sendable {
     /// The revision of users and roles, which no watch reports. 0 means unknown.
     private let authRevision = Mutex<Int64>(0)
 
-    /// A target, and what is known about it.
+    /// A target and its state.
     private final class Place: Sendable {
         let thread: TargetThread
         /// Changes have a thread of their own, so that they need not wait for a full backup.
@@ -44,7 +43,7 @@ package final class BackupWork: Sendable {
         /// When it last failed. It is tried again after a while.
         let failedAt: Mutex<Int64> = Mutex(0)
         let lastAuthRevision: Mutex<Int64?> = Mutex(nil)
-        /// The target is being examined, or a backup is on its way there.
+        /// The target is being listed, or a backup is being uploaded to it.
         let isBusy = Mutex(false)
         var isFree: Bool { !isBusy.withLock { $0 } }
         var name: String { thread.settings.name }
@@ -82,15 +81,15 @@ package final class BackupWork: Sendable {
 
     /// Deletes the files that a killed process may have left.
     package static func cleanUp(_ folder: String) {
-        // A folder that cannot be read is reported by the code that wants to write there.
+        // An unreadable directory is reported later, by the code that writes there.
         for name in (try? Disk.names(in: folder)) ?? [] where name.hasPrefix(copies) { LocalFile.remove(folder + "/" + name) }
         TrialRestore(program: "", folder: folder + "/trial").removeFolder()
     }
 
     // MARK: The loop
 
-    /// Runs until the task is cancelled or the cluster is replaced by another one. Nothing here waits for a target, so one that
-    /// hangs holds up neither this host nor the other targets.
+    /// Runs until the task is cancelled or the cluster is replaced by a new incarnation. The loop never waits for a target, so one that
+    /// hangs blocks neither this host nor the other targets.
     package func run() async {
         await withDiscardingTaskGroup { group in
             group.addTask { await self.report() }
@@ -98,13 +97,13 @@ package final class BackupWork: Sendable {
             while !Task.isCancelled && !sight.current.isReplaced {
                 await sight.look()
                 book.isTaking(sight.isOurTurn)
-                // Other hosts may have sent backups, so every host looks at the targets itself.
+                // Other hosts may have uploaded backups, so every host lists the targets itself.
                 with(places.filter(\.isFree), &group) { await $0.look($1) }
                 if sight.isOurTurn {
                     tell("this host takes the backups of \(settings.cluster)")
                     await work(&group)
                 } else {
-                    book.phase(sight.current.taker.map { "standing by: \($0) takes them" } ?? "standing by: no member answers")
+                    book.phase(sight.current.taker.map { "standing by: \($0) takes the backups" } ?? "standing by: no member is reachable")
                     for _ in 0..<Self.standbyTurns where !Task.isCancelled && !sight.isOurTurn && !sight.current.isReplaced {
                         try? await Task.sleep(nanoseconds: Self.lookNanoseconds)
                         await sight.look()
@@ -117,7 +116,7 @@ package final class BackupWork: Sendable {
     }
 
     private static let lookNanoseconds: UInt64 = 10_000_000_000
-    /// The number of turns between two looks at the targets while another host takes the backups.
+    /// The number of polls between two listings of the targets while another host takes the backups.
     private static let standbyTurns = 30
 
     /// Runs `act` for each target in parallel. A target is free again when it is done.
@@ -133,7 +132,7 @@ package final class BackupWork: Sendable {
         }
     }
 
-    /// Takes backups as long as it is this host's turn.
+    /// Takes backups for as long as this host is the elected backup host.
     private func work(_ group: inout DiscardingTaskGroup) async {
         book.phase("idle")
         let recorders = places.map { place in Task { await record(place) } }
@@ -151,12 +150,12 @@ package final class BackupWork: Sendable {
             }
             if turn % 10 == 9 { await sight.look() }
             turn += 1
-            // A cancelled pause ends the loop.
+            // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 1_000_000_000)
         }
     }
 
-    /// Notes every second which revision the cluster has reached, so that changes that are sent late still get their real time.
+    /// Records the cluster's revision every second, so that changes uploaded late still get the right timestamp.
     private func keepTime() async {
         while !Task.isCancelled {
             if sight.isOurTurn && settings.order.changesSeconds > 0 { await sight.glance() }
@@ -164,10 +163,10 @@ package final class BackupWork: Sendable {
         }
     }
 
-    /// Finds out what the target already has.
+    /// Reads which backups and changes the target already has.
     private func look(_ place: Place) async {
         let history = history
-        // Until the revision is known, nobody can continue from there.
+        // The change recorder must not start until the target's last revision is known.
         book.note(place.name) { $0.changesRevision = 0 }
         do throws(ArchiveError) {
             let contents = try await place.thread.run { target throws(ArchiveError) in
@@ -179,7 +178,7 @@ package final class BackupWork: Sendable {
                 target.taken = own.last?.name
                 target.verified = own.last { $0.state.isVerified }?.name
                 target.storedBytes = contents.manifests.reduce(0) { $0 + $1.stored.bytes }
-                // Nothing there can be continued, so the next full backup starts anew.
+                // If no restore chain exists, the next full backup starts a new one.
                 let chain = try? contents.chain(.newest, in: history, acceptsUnverified: true)
                 target.changesRevision = chain?.revision ?? 0
                 let known = contents.known[history].flatMap { $0.revision <= target.changesRevision ? $0.moment : nil }
@@ -194,7 +193,7 @@ package final class BackupWork: Sendable {
         // Before the first full backup there is nothing to continue from.
         while book.known(place.name).changesRevision == 0 {
             if Task.isCancelled { return }
-            // A cancelled pause ends the loop.
+            // Cancellation is checked above.
             try? await Task.sleep(nanoseconds: 500_000_000)
         }
         let order = ChangeRecorder.Order(
@@ -228,14 +227,14 @@ package final class BackupWork: Sendable {
 
     // MARK: A full backup
 
-    /// A copy of the store that is deleted when nobody needs it any more.
+    /// A copy of the store that is deleted with its last reference.
     private final class LocalCopy: Sendable {
         let path: String
         init(_ folder: String) { path = "\(folder)/\(BackupWork.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
         deinit { LocalFile.remove(path) }
     }
 
-    /// Returns after a member was started on the copy. The targets receive it later, each at its own pace.
+    /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.
     private func backUp(_ due: [Place], _ group: inout DiscardingTaskGroup) async {
         let copy = LocalCopy(settings.folder)
         let staged: StagedSnapshot
@@ -259,7 +258,7 @@ package final class BackupWork: Sendable {
 
     private func tellPhase(done: Place? = nil) {
         let busy = places.filter { !$0.isFree && $0 !== done }.map(\.name)
-        book.phase(busy.isEmpty ? "idle" : "sending it to \(busy.joined(separator: ", ")), and starting a member on it")
+        book.phase(busy.isEmpty ? "idle" : "uploading to \(busy.joined(separator: ", ")) and running a test restore")
     }
 
     private func stage(_ path: String) async throws(ArchiveError) -> (StagedSnapshot, Witnesses) {
@@ -275,7 +274,7 @@ package final class BackupWork: Sendable {
                 staged.facts.compactRevision = witnesses.compactRevision
                 return (staged, witnesses)
             } catch {
-                // The revision was compacted during the copy. The next copy has the present data.
+                // The revision was compacted during the copy. Retry with a fresh copy.
                 guard error == .tooLate, !isLast else { throw .cluster("\(error)") }
             }
         }
@@ -314,7 +313,7 @@ package final class BackupWork: Sendable {
         return manifest
     }
 
-    /// Starts a member on the copy. Nil when it gives the same answers as the cluster's members.
+    /// Runs a test restore of the copy. Returns how it differs from the cluster; nil if it matches.
     private func judge(_ staged: StagedSnapshot, _ witnesses: Witnesses) async -> String? {
         let trial = TrialRestore(program: settings.program, folder: settings.folder + "/trial")
         do throws(TrialRestore.Failure) {
@@ -339,7 +338,7 @@ package final class BackupWork: Sendable {
             tell(
                 "backup \(manifest.name.short) of \(settings.cluster) is in \(place.name), verified: revision \(manifest.facts.revision), "
                     + "\(manifest.facts.keys) keys, \(manifest.stored.bytes) bytes"
-                    + (pruned.backups.isEmpty ? "" : "; \(pruned.backups.count) old ones removed"))
+                    + (pruned.backups.isEmpty ? "" : "; \(pruned.backups.count) old backups pruned"))
         } catch { failed(place, error) }
     }
 
@@ -347,10 +346,10 @@ package final class BackupWork: Sendable {
         let text = "\(error)"
         place.failedAt.withLock { $0 = Self.now.seconds }
         book.note(place.name) { ($0.trouble, $0.failures) = (text, $0.failures + 1) }
-        tell("no backup of \(settings.cluster) in \(place.name): \(text)")
+        tell("backup of \(settings.cluster) to \(place.name) failed: \(text)")
     }
 
-    /// Writes the report regularly, whatever else takes long.
+    /// Writes the report at regular intervals, independently of slow work.
     private func report() async {
         while !Task.isCancelled {
             writeReport()

@@ -1,9 +1,8 @@
-// Keeps one target up to date between full backups, with a new file of changes every few seconds. Members of Covey return what they
-// have stored, a mebibyte at a time, which their own thread hardly notices. From other members the changes come through a watch on
-// all keys.
+// Streams changes to one target between full backups, as a new segment every few seconds. Covey members return their stored changes in 1
+// MiB batches, which barely loads their event loop. With etcd members, a watch on all keys is used instead.
 //
-// The cluster's own history is the queue: after a failure the watch starts again where the target stands. Only if that part has
-// been compacted is there a gap, which a full backup has to close.
+// The cluster's history is the queue: after a failure, reading resumes at the target's last revision. If that revision has been compacted
+// there is a gap, which only a full backup closes.
 
 import BackupModel
 import BackupTargets
@@ -21,7 +20,7 @@ package final class ChangeRecorder: Sendable {
         package var recipients: [Recipient]
         package var everySeconds: Int64
         package var clock: ClusterClock
-        /// The only member to ask; nil for any.
+        /// The only member to read from; nil for any.
         package var endpoint: String?
 
         package init(
@@ -72,9 +71,9 @@ package final class ChangeRecorder: Sendable {
     private let order: Order
     private let state: Mutex<State>
 
-    /// When this much waits in memory, the watch is paused.
+    /// Reading pauses when this many bytes are buffered.
     private static let waitingBytesMax = 32 << 20
-    /// How often the recorder notes for a quiet cluster that nothing has changed.
+    /// How often the recorder writes a heartbeat for an idle cluster.
     private static let quietNanoseconds: UInt64 = 60_000_000_000
 
     /// `revision`: the target already has everything up to it. `moment`: the time up to which the target is complete.
@@ -121,10 +120,10 @@ package final class ChangeRecorder: Sendable {
         }
         let reader = Task { await read(from: next, number) }
         defer { reader.cancel() }
-        // Zero makes the first report immediate, because readers want to know the target's state even when nobody writes.
+        // Zero makes the first heartbeat immediate, so that an idle cluster's target is known to be current.
         var lastWord: UInt64 = 0
         while !Task.isCancelled {
-            // A cancelled pause ends the loop.
+            // Cancellation ends the loop through its condition.
             try? await Task.sleep(nanoseconds: 200_000_000)
             if let failure = state.withLock({ $0.failure }) { throw failure }
             if isDue {
@@ -149,11 +148,11 @@ package final class ChangeRecorder: Sendable {
         state.withLock { if $0.reader == number { $0.failure = failure } }
     }
 
-    /// The pause after an answer without changes. Changes that are compacted in the meantime are lost, and times are only as exact
-    /// as this pause.
+    /// The pause after a response without changes. Changes that are compacted in the meantime are lost, and timestamps are only as exact as
+    /// this pause.
     private static let pauseNanoseconds: UInt64 = 100_000_000
 
-    /// Returns when the member is not one of ours, and has to be watched instead.
+    /// Returns if the member is not Covey, in which case the caller uses a watch.
     private func readStored(from first: Int64, _ number: Int) async throws(ArchiveError) {
         var next = first
         // Once this revision was read, everything up to this time was read as well.
@@ -182,7 +181,7 @@ package final class ChangeRecorder: Sendable {
                 wanted = nil
             }
             await waitForRoom(number)
-            // A cancelled pause ends the loop.
+            // Cancellation ends the loop through its condition.
             if !answer.more { try? await Task.sleep(nanoseconds: Self.pauseNanoseconds) }
         }
     }
@@ -279,7 +278,7 @@ package final class ChangeRecorder: Sendable {
         for lease in await lifetimes(leases) { segment.add(lease) }
         guard let revisions = segment.revisions else { return }
         let (bytes, recipients) = (segment.finish(), order.recipients)
-        // After a target was away there is more to come, so these changes do not reach up to the present.
+        // After an outage of the target there is a backlog, so this segment may end before the present.
         let end = order.clock.end(of: revisions.upperBound, now: now) ?? progress.moment ?? Moment(seconds: 0)
         let name = ChangesName(order.history, revisions, complete: end, isSealed: !recipients.isEmpty)
         try await target.run { target throws(ArchiveError) in
@@ -298,18 +297,18 @@ package final class ChangeRecorder: Sendable {
         }
     }
 
-    /// Leases that have ended meanwhile are left out. A restore to a moment when they existed gives them a minute.
+    /// Leases that have already expired are left out. A restore gives them a TTL of one minute.
     private func lifetimes(_ leases: Set<Int64>) async -> [LeaseRecord] {
         var found: [LeaseRecord] = []
         for id in leases.sorted() {
-            // An unknown lease is no reason to lose the changes.
+            // A failed lease lookup must not prevent saving the changes.
             guard let answer = try? await client.leases.timeToLive(LeaseTimeToLiveRequest(id: id)), answer.grantedTTL > 0 else { continue }
             found.append(LeaseRecord(id: id, grantedSeconds: answer.grantedTTL))
         }
         return found
     }
 
-    /// When there are no changes, a small note is sent from time to time that says so.
+    /// Writes a heartbeat which records that there have been no changes.
     private func noteQuiet() async throws(ArchiveError) {
         let now = ClusterClock.now
         let revision: Int64
@@ -317,7 +316,7 @@ package final class ChangeRecorder: Sendable {
             var request = RangeRequest(key: [0], rangeEnd: [0])
             (request.countOnly, request.limit) = (true, 1)
             revision = try await client.kv.range(request).header?.revision ?? 0
-        } catch { throw .cluster("cannot ask for the revision: \(error)") }
+        } catch { throw .cluster("cannot read the current revision: \(error)") }
         // If the revision is higher, changes are on their way.
         guard revision == progress.revision else { return }
         let (name, text) = (order.history.changesKnown, ChangesKnown(revision: revision, moment: now).text)

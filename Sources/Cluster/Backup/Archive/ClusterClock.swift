@@ -1,4 +1,4 @@
-// Knows when the cluster wrote its revisions, for everything that sends changes to a target.
+// Maps the cluster's revisions to timestamps, for the change recorders of all targets.
 
 import BackupModel
 import Linux

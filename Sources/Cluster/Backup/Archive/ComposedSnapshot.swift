@@ -1,5 +1,5 @@
-// Combines a snapshot file with later changes into a new one, the same that a member would have given at the later revision. Every
-// tool that restores snapshots accepts it, and its HashKV equals the cluster's.
+// Applies later changes to a snapshot file, producing the snapshot that a member would have returned at the later revision. Every tool that
+// restores snapshots accepts it, and its HashKV equals the cluster's.
 //
 // A database is written in file order with its size in front. The input is therefore read twice, in the memory of a few pages.
 
@@ -45,7 +45,7 @@ enum ComposedSnapshot {
             throw .database(path: base.path, error)
         }
         guard buckets.contains(where: { $0.name == "key" }) else {
-            throw .database(path: base.path, BoltDamage("it has no keys, so it is not a database of etcd"))
+            throw .database(path: base.path, BoltDamage("not an etcd database: the key bucket is missing"))
         }
         if !buckets.contains(where: { $0.name == "lease" }) { buckets.append(("lease", nil)) }
         for (name, bucket) in buckets.sorted(by: { $0.name.utf8.lexicographicallyPrecedes($1.name.utf8) }) {

@@ -1,6 +1,6 @@
-// Takes one full backup into one target: sealed, sent, read back, opened and compared. It is opened with a key made for this backup
-// only, which never leaves this process's memory. The proof thus covers every byte that a restore would need, and the recipients'
-// keys never come near a host of the cluster.
+// Writes one full backup to one target: encrypts, uploads, reads back, decrypts and compares. It is decrypted with an ephemeral key that
+// never leaves this process. Verification thus covers every byte that a restore needs, without the recipients' private keys on any cluster
+// host.
 
 import BackupModel
 import BackupTargets
@@ -11,7 +11,7 @@ import Primitives
 package struct FullBackup: Sendable {
     package let recipients: [Recipient]
     package let rateBytesMax: Int64
-    /// A key for this backup alone, with which it is read back.
+    /// The ephemeral key with which this backup is read back.
     private let ownKey = AgeIdentity.generate()
 
     package init(to recipients: [Recipient], rateBytesMax: Int64) {
@@ -21,7 +21,7 @@ package struct FullBackup: Sendable {
 
     private var sealedTo: [Recipient] { recipients.isEmpty ? [] : recipients + [ownKey.recipient] }
 
-    /// `complete` gets the manifest with what is known here, and adds the rest. When this returns, the backup is `taken`.
+    /// `complete` fills in the manifest's remaining fields. When this returns, the backup is `taken`.
     package func take(
         _ staged: StagedSnapshot, in history: BackupHistory, into target: any BackupTarget, host: String, operatorFiles: [BundledFile],
         _ complete: (inout BackupManifest) -> Void
@@ -66,7 +66,7 @@ package struct FullBackup: Sendable {
         }
     }
 
-    /// Reads the backup from the target and opens it. Throws when anything differs from the manifest.
+    /// Reads the backup from the target and decrypts it. Throws if anything differs from the manifest.
     package func readBack(_ manifest: BackupManifest, from target: any BackupTarget) throws(ArchiveError) {
         let reader = PackedReader(target, manifest.snapshotName, with: [ownKey])
         let digest = SHA256Digest()
@@ -78,7 +78,7 @@ package struct FullBackup: Sendable {
             pace.block(after: piece.count)
         }
         guard reader.stored == manifest.stored else {
-            throw .differs(name: manifest.snapshotName, what: "the target gives back \(reader.stored?.bytes ?? 0) bytes that differ")
+            throw .differs(name: manifest.snapshotName, what: "the \(reader.stored?.bytes ?? 0) bytes read back differ from those written")
         }
         guard manifest.snapshot == BackupManifest.Stored(bytes: bytes, sha256: Hexadecimal.encode(digest.finish())) else {
             throw .differs(name: manifest.snapshotName, what: "its content is different")

@@ -1,5 +1,5 @@
-// Asks the members for what the backup process needs to know: whose turn it is, whether the local member can deliver data, and when
-// revisions were written.
+// Polls the members for the backup worker: which host takes the backups, whether the local member is caught up, and when revisions were
+// written.
 
 import BackupModel
 import CoveyClient
@@ -14,7 +14,7 @@ final class MemberSight: Sendable {
         /// The client address of the local member; nil when it is not a voter.
         var own: String?
         var voters: [String] = []
-        /// Members of another incarnation answer: the cluster was restored or recreated.
+        /// Members report another cluster ID: the cluster was restored or recreated.
         var isReplaced = false
     }
 
@@ -23,7 +23,7 @@ final class MemberSight: Sendable {
     private let history: BackupHistory
     private let state = Mutex(State())
     let clock = ClusterClock()
-    /// Members are asked one after the other while they work, so small differences are normal.
+    /// Members are polled one after another under load, so small differences are normal.
     private static let lagMax: UInt64 = 20_000
 
     init(_ client: Client, host: String, _ history: BackupHistory) {
@@ -36,12 +36,12 @@ final class MemberSight: Sendable {
     var isOurTurn: Bool { state.withLock { $0.taker == host && $0.own != nil && !$0.isReplaced } }
 
     func look() async {
-        // When nobody answers, the earlier state is kept.
+        // If no member responds, the earlier state is kept.
         guard let members = try? await client.members(timeout: .seconds(5)) else { return }
         var (found, seen) = ([BackupTurn.Member](), State())
         for member in members where !member.isLearner {
             guard let endpoint = member.clientURLs.first else { continue }
-            // A member that does not answer is not up.
+            // A member that does not respond counts as down.
             let status = try? await client.maintenance.status(
                 StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: endpoint))
             found.append(
@@ -61,7 +61,7 @@ final class MemberSight: Sendable {
     /// Reads only the state of the local member, which is cheap enough to do often.
     func glance() async {
         guard let own = current.own else { return }
-        // A member that does not answer is asked again a second later.
+        // A failed request is retried a second later.
         let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(3)), endpoint: own))
         if let revision = status?.header?.revision { clock.note(revision) }
     }
@@ -70,7 +70,7 @@ final class MemberSight: Sendable {
     /// copied.
     func source() async throws(ArchiveError) -> (endpoint: String, voters: [String]) {
         let seen = current
-        guard let source = seen.own else { throw .cluster("\(host) has no voter to copy") }
+        guard let source = seen.own else { throw .cluster("\(host) has no voting member to back up") }
         var (own, newest, isReplaced): (UInt64, UInt64, Bool) = (0, 0, false)
         for endpoint in seen.voters {
             do throws(ClientError) {
@@ -81,13 +81,13 @@ final class MemberSight: Sendable {
                 if endpoint == source { own = status.raftAppliedIndex }
             } catch {
                 // Other members may be down, which is when a backup is needed most.
-                if endpoint == source { throw .cluster("the member of \(host) does not answer: \(error)") }
+                if endpoint == source { throw .cluster("the member of \(host) is unreachable: \(error)") }
             }
         }
         // The revisions of different incarnations must never be mixed.
-        guard !isReplaced else { throw .cluster("members of another cluster answer: the cluster was restored or created again") }
+        guard !isReplaced else { throw .cluster("members report another cluster ID: the cluster was restored or recreated") }
         guard own + Self.lagMax >= newest else {
-            throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it is not")
+            throw .cluster("the member of \(host) is \(newest - own) entries behind the others; the backup waits until it has caught up")
         }
         return (source, seen.voters)
     }

@@ -1,5 +1,4 @@
-// Compresses and then seals the files in a target. `age -d -i KEY FILE | zstd -d` restores one. Both directions use constant
-// memory.
+// Compresses and then encrypts the files in a target. `age -d -i KEY FILE | zstd -d` restores one. Both directions use constant memory.
 
 import BackupModel
 import BackupTargets
@@ -117,7 +116,7 @@ package final class PackedReader {
         digest.update(piece)
         do throws(SealError) {
             if let unsealer { try unsealer.open(piece.rawSpan, into: &opened) } else { opened = piece }
-            // Only the last piece is shorter. Asking for what comes after it would be a second request for each of many small files.
+            // Only the last chunk is short. Reading past it would cost a second request for each of many small files.
             guard piece.count < Self.pieceBytes else { return }
             isAtEnd = true
             try unsealer?.finish(into: &opened)

@@ -1,5 +1,5 @@
-// Deletes from a target what its retention rules no longer keep, and the remains of interrupted backups. It runs only after a
-// backup was verified there, so that a target in trouble keeps everything it has.
+// Deletes backups that the retention policy no longer keeps, and leftovers of interrupted backups. It runs only after a backup was verified
+// in the target, so a failing target keeps everything it has.
 
 import BackupModel
 import BackupTargets

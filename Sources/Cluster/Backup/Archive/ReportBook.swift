@@ -1,4 +1,4 @@
-// The report of the backup process, kept in memory and written to a file for others.
+// The backup worker's report, kept in memory and written to a file for the agent.
 
 import BackupModel
 import Crypto

@@ -11,7 +11,7 @@ package enum SnapshotPairs {
         var newest: [[UInt8]: [UInt8]] = [:]
         let image = try file.image()
         do throws(BoltDamage) {
-            guard let bucket = try image.bucket("key") else { throw BoltDamage("it has no keys, so it is not a database of etcd") }
+            guard let bucket = try image.bucket("key") else { throw BoltDamage("not an etcd database: the key bucket is missing") }
             try image.forEach(bucket) { (key, value) throws(BoltDamage) in
                 guard let (_, isTombstone) = RevisionKey.decode(key), let parts = StoredKeyValue(value) else {
                     throw BoltDamage("a record of its history cannot be decoded")

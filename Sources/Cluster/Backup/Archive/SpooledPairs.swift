@@ -14,7 +14,7 @@ final class SpooledPairs {
     private var written = 0
     private static let pieceBytes = 1 << 20
 
-    /// `path`: a place on the disk for the file, whose name is removed at once.
+    /// `path`: where to create the temporary file, which is unlinked immediately.
     init(near path: String) throws(ArchiveError) {
         self.path = path + ".changes"
         descriptor = unsafe covey_open(self.path, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
@@ -63,7 +63,7 @@ final class SpooledPairs {
             offset += piece.count
             buffer += piece
         }
-        invariant(buffer.isEmpty, "\(buffer.count) bytes are left of what was written whole")
+        invariant(buffer.isEmpty, "\(buffer.count) trailing bytes in a file of complete records")
     }
 
     private static func pair(_ buffer: [UInt8], _ start: Int) -> (key: Range<Int>, value: Range<Int>)? {

@@ -1,5 +1,5 @@
-// Copies a member's store to the local disk before any of it is sent. This is quick, so the member need not keep old pages for a
-// slow target. The copy is also read, because the backup is named after its content.
+// Copies a member's store to the local disk before uploading it. This is quick, so the member need not pin old pages for a slow target. The
+// copy is also scanned, because the backup is named after its revision.
 
 import BackupModel
 import CoveyClient
@@ -24,7 +24,7 @@ package struct StagedSnapshot: Sendable {
         self.taken = taken
     }
 
-    /// `rateBytesMax`: the most bytes a second, so that the member's clients do not notice the copy.
+    /// `rateBytesMax`: the rate limit in bytes per second, which protects the member's clients.
     package static func take(
         _ client: Client, _ endpoint: String, to path: String, rateBytesMax: Int64, leavesFree bytesFree: Int64
     ) async throws(ArchiveError) -> StagedSnapshot {
@@ -36,13 +36,12 @@ package struct StagedSnapshot: Sendable {
         while true {
             let piece: SnapshotResponse?
             do throws(ClientError) { piece = try await stream.next() } catch {
-                throw .cluster("the snapshot of \(endpoint) broke off: \(error)")
+                throw .cluster("the snapshot of \(endpoint) was interrupted: \(error)")
             }
             guard let piece else { break }
             if taken == nil {
                 taken = Moment(nanoseconds: Int64(Clock.wall()))
-                // Space for the copy and for a member that is started on it, because the cluster's own data may be on the same
-                // disk.
+                // Require space for the copy and for a test restore, because the cluster's own data may be on the same disk.
                 try room(for: 2 * Int64(clamping: piece.remainingBytes) + bytesFree, at: path)
             }
             try file.append(piece.blob)
@@ -58,11 +57,11 @@ package struct StagedSnapshot: Sendable {
     private static func room(for bytes: Int64, at path: String) throws(ArchiveError) {
         let folder = path.lastIndex(of: "/").map { String(path[..<$0]) } ?? "."
         guard let free = DiskSpace.freeBytes(folder), Int64(clamping: free) < bytes else { return }
-        throw .disk(SystemError("keep a copy of the store and start a member on it (\(bytes >> 20) MiB) in", folder, code: ENOSPC))
+        throw .disk(SystemError("reserve space for a snapshot and a test restore (\(bytes >> 20) MiB) in", folder, code: ENOSPC))
     }
 }
 
-/// Checks the digest at the end of a snapshot while it passes. For that it always holds back the last bytes.
+/// Verifies a snapshot's trailing digest while it streams, by always holding back the last 32 bytes.
 private struct ImageCheck {
     private let digest = SHA256Digest()
     private var tail: [UInt8] = []
@@ -77,13 +76,12 @@ private struct ImageCheck {
     }
 
     func damage() -> String? {
-        guard SnapshotFile.layout(fileBytes: count).hasDigest else { return "was cut off at \(count) bytes" }
-        return digest.finish() == tail ? nil : "was damaged on its way: its digest does not match"
+        guard SnapshotFile.layout(fileBytes: count).hasDigest else { return "was truncated at \(count) bytes" }
+        return digest.finish() == tail ? nil : "was corrupted in transit: its digest does not match"
     }
 }
 
-/// Limits a stream to a number of bytes per second. It pauses only when the pause is long enough to be worthwhile, not after each
-/// piece.
+/// Limits a stream to a number of bytes per second. Short pauses are accumulated, so it does not sleep after each chunk.
 package struct Pace: Sendable {
     private let bytesPerSecond: Double
     private var start: UInt64 = 0
@@ -91,7 +89,7 @@ package struct Pace: Sendable {
 
     package init(bytesPerSecond: Int64) { self.bytesPerSecond = Double(max(1, bytesPerSecond)) }
 
-    /// How many nanoseconds to wait after these bytes. Time that was not used is not made up for.
+    /// Nanoseconds to wait after these bytes. Idle time earns no burst credit.
     private mutating func due(after count: Int) -> UInt64 {
         let now = Clock.monotonic()
         if start == 0 || now > start + UInt64(bytes / bytesPerSecond * 1e9) + 1_000_000_000 { (start, bytes) = (now, 0) }

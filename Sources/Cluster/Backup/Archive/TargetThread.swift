@@ -17,7 +17,7 @@ package final class TargetThread: Sendable {
     package init(_ settings: TargetSettings) {
         self.settings = settings
         let queue = queue
-        // The thread ends with its queue. Nobody waits for that, because the target may hang.
+        // The thread ends when its queue closes. It is not joined, because the target may hang.
         BackgroundThread(name: "target") {
             BackgroundThread.yieldToOthers()
             let place = Place()

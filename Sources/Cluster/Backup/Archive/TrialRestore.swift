@@ -1,7 +1,7 @@
-// Verifies a backup by starting a member on it. The member runs alone, with sockets in a folder, so it needs no network. It must
-// report the same as the cluster's members did at that revision. Afterwards it is stopped and its folder is deleted.
+// Verifies a backup with a test restore: it starts a single member on Unix sockets, which must report the same hash and key count as the
+// cluster at that revision. Afterwards the member is stopped and its directory deleted.
 //
-// The server is always Covey's, whatever the cluster runs; it reads etcd's snapshots exactly as etcd does.
+// The server is always Covey, whichever engine the cluster runs; it reads etcd's snapshots exactly as etcd does.
 
 import CoveyClient
 import Glibc
@@ -15,7 +15,7 @@ import WAL
 package struct TrialRestore {
     /// The path of `covey` itself.
     package var program: String
-    /// A folder that is created for the trial and deleted afterwards. Its path must be short, because it contains sockets.
+    /// A temporary directory for the test restore. Its path must be short, because it contains sockets.
     package var folder: String
     /// How long the member may take to start on a large store.
     package var startSeconds: UInt64 = 900
@@ -25,7 +25,7 @@ package struct TrialRestore {
         self.folder = folder
     }
 
-    /// The answers of the member that was started on the snapshot.
+    /// What the restored member reports.
     package struct Outcome: Equatable, Sendable {
         package var hash: UInt32
         package var compactRevision: Int64
@@ -38,8 +38,8 @@ package struct TrialRestore {
         package init(_ description: String) { self.description = description }
     }
 
-    /// `compactRevision`: how far the cluster's members had compacted. The trial's member compacts as far, because the hash depends
-    /// on it. 0 to leave the backup as it is.
+    /// `compactRevision`: the cluster's compaction revision. The restored member compacts to it too, because the hash depends on it. 0
+    /// leaves the backup as it is.
     package func run(
         _ snapshot: String, revision: Int64, compactRevision: Int64, usesAuth: Bool
     ) async throws(Failure) -> Outcome {
@@ -48,7 +48,7 @@ package struct TrialRestore {
         let data = folder + "/data"
         let name = ["--name=trial", "--initial-cluster=trial=http://localhost:2380", "--initial-advertise-peer-urls=http://localhost:2380"]
         try await finish(start("restore", ["util", "snapshot", "restore", snapshot, "--data-dir=\(data)"] + name), "restore")
-        // Nobody here knows the passwords, and nobody else can reach this member.
+        // The passwords are unknown here, and no other user can reach this member.
         if usesAuth { try switchOffAuth(data + "/member/store") }
         let server = try start(
             "server",
@@ -73,7 +73,7 @@ package struct TrialRestore {
             // A member that can count its keys may still have lost some, so the keys are read, too.
             _ = try await client.kv.range(RangeRequest(key: [0], rangeEnd: [0], limit: 1000))
             return Outcome(hash: answer.hash, compactRevision: max(0, answer.compactRevision), keys: keys, version: version)
-        } catch { throw Failure("a member started on it answers: \(error)") }
+        } catch { throw Failure("test restore: a request failed: \(error)") }
     }
 
     private func compacted(_ client: Client, _ revision: Int64) async throws(ClientError) -> Int64 {
@@ -83,7 +83,7 @@ package struct TrialRestore {
     private func serving(_ client: Client, _ server: SupervisedProcess) async throws(Failure) -> String {
         let end = Clock.monotonic() + startSeconds * 1_000_000_000
         while Clock.monotonic() < end {
-            if let exit = server.exit() { throw Failure("no member starts on it: \(exit): \(lastWords("server"))") }
+            if let exit = server.exit() { throw Failure("test restore: the member failed to start: \(exit): \(lastWords("server"))") }
             // Before the member listens, there is no error to report.
             if let status = try? await client.maintenance.status(StatusRequest(), CallOptions(deadline: .after(.seconds(5)))),
                 status.leader != 0
@@ -92,7 +92,7 @@ package struct TrialRestore {
             }
             try? await Task.sleep(nanoseconds: 50_000_000)
         }
-        throw Failure("a member started on it does not serve after \(startSeconds) s: \(lastWords("server"))")
+        throw Failure("test restore: the member is not serving after \(startSeconds) s: \(lastWords("server"))")
     }
 
     private func switchOffAuth(_ path: String) throws(Failure) {
@@ -117,7 +117,7 @@ package struct TrialRestore {
     private func finish(_ process: SupervisedProcess, _ name: String) async throws(Failure) {
         while true {
             if let exit = process.exit() {
-                guard exit == .code(0) else { throw Failure("it cannot be restored: \(lastWords(name))") }
+                guard exit == .code(0) else { throw Failure("test restore failed: \(lastWords(name))") }
                 return
             }
             do { try await Task.sleep(nanoseconds: 20_000_000) } catch {
@@ -127,7 +127,7 @@ package struct TrialRestore {
         }
     }
 
-    /// This member has nothing to lose.
+    /// Kills the process; its data is disposable.
     private func stop(_ process: SupervisedProcess) {
         if process.exit() != nil { return }
         process.send(SIGKILL)
@@ -148,7 +148,7 @@ package struct TrialRestore {
     }
 
     func removeFolder() {
-        // If something cannot be deleted, the next trial fails because of it and says so.
+        // If something cannot be deleted, the next test restore fails and reports it.
         try? Self.remove(folder)
     }
 

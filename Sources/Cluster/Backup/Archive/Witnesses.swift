@@ -1,5 +1,5 @@
-// Asks the members for the hash of the history at a revision, and for the number of keys. A backup is correct when they agree with
-// each other and with a member that was started from the backup.
+// Collects the members' KV hash and key count at a revision. A backup is correct if the members agree with each other and with a member
+// restored from the backup.
 
 import BackupModel
 import CoveyClient
@@ -12,11 +12,11 @@ package struct Witnesses: Equatable, Sendable {
     package var compactRevision: Int64
     package var hash: UInt32
     package var keys: Int64
-    /// The endpoints that gave this answer.
+    /// The endpoints that returned this hash.
     package var endpoints: [String]
 
     package enum Disagreement: Error, Equatable, Sendable, CustomStringConvertible {
-        /// The revision was already compacted. The next backup will do.
+        /// The revision was already compacted; retry with a newer snapshot.
         case tooLate
         case differ([String])
         case silent(String)
@@ -24,24 +24,24 @@ package struct Witnesses: Equatable, Sendable {
         package var description: String {
             switch self {
             case .tooLate: "the members have compacted that revision in the meantime"
-            case .differ(let words): "the members disagree about their data: \(words.joined(separator: ", ")); see: covey doctor"
-            case .silent(let why): "no member could be asked: \(why)"
+            case .differ(let words): "the members' data hashes differ: \(words.joined(separator: ", ")); see: covey doctor"
+            case .silent(let why): "cannot get a hash from the members: \(why)"
             }
         }
     }
 
-    /// How the answers of a member that was started on the backup differ; nil when they are the same.
+    /// How a member restored from the backup differs from the cluster; nil if it matches.
     package func difference(_ outcome: TrialRestore.Outcome) -> String? {
         guard outcome.compactRevision == compactRevision else {
-            return "a member started on it is compacted at \(outcome.compactRevision), the cluster at \(compactRevision)"
+            return "the test restore is compacted at revision \(outcome.compactRevision), the cluster at \(compactRevision)"
         }
         guard outcome.hash == hash else {
-            return "a member started on it has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(hash, radix: 16))"
+            return "the test restore has the hash \(String(outcome.hash, radix: 16)), the cluster \(String(hash, radix: 16))"
         }
-        return outcome.keys == keys ? nil : "a member started on it has \(outcome.keys) keys, the cluster \(keys)"
+        return outcome.keys == keys ? nil : "the test restore has \(outcome.keys) keys, the cluster \(keys)"
     }
 
-    /// Asks all members that can be reached, and asks again if one of them compacted in between.
+    /// Queries all reachable members, and retries if one of them compacted in between.
     package static func ask(_ client: Client, _ endpoints: [String], revision: Int64) async throws(Disagreement) -> Witnesses {
         var last = ""
         for _ in 0..<5 {
@@ -62,7 +62,7 @@ package struct Witnesses: Equatable, Sendable {
                 continue
             }
             guard said.allSatisfy({ $0.answer.hash == first.answer.hash }) else {
-                throw .differ(said.map { "\($0.endpoint) says \(String($0.answer.hash, radix: 16))" })
+                throw .differ(said.map { "\($0.endpoint) has \(String($0.answer.hash, radix: 16))" })
             }
             let keys = try await count(client, revision)
             return Witnesses(

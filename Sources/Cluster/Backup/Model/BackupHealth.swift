@@ -1,5 +1,5 @@
-// Judges the health of a cluster's backups by the age of the last verified one. A cluster that missed one scheduled backup is
-// degraded; a cluster that missed two is at risk.
+// Rates a cluster's backups by the age of the last verified one. A cluster that missed one scheduled backup is degraded; one that missed
+// two is at risk.
 
 package struct BackupHealth: Equatable, Sendable {
     package enum Level: Int, Sendable, Comparable {
@@ -12,7 +12,7 @@ package struct BackupHealth: Equatable, Sendable {
     /// When the next verified backup is due. The level drops if there is none by then.
     package var due: Moment?
 
-    /// The time allowed for taking, sending and verifying a backup; half of the pause between two backups if that is less.
+    /// The grace period for taking, uploading and verifying a backup; capped at half the interval between backups.
     private static let patience: Int64 = 1800
 
     /// How much the clocks of hosts may differ. A time further ahead comes from a wrong clock and is ignored. Otherwise one wrong

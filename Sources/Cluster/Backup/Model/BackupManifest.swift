@@ -6,9 +6,9 @@ import Primitives
 
 package struct BackupManifest: Equatable, Sendable {
     package enum State: Equatable, Sendable {
-        /// The backup is in the target, but nobody has restored it yet.
+        /// The backup is in the target but not verified yet.
         case taken
-        /// The backup was read back from the target and opened, and a member was started on it.
+        /// The backup was read back from the target and decrypted, and passed a test restore.
         case verified(Moment)
         /// A check found a mismatch. The backup is kept, but never counted.
         case suspect(String)
@@ -24,7 +24,7 @@ package struct BackupManifest: Equatable, Sendable {
         package var isSuspect: Bool { if case .suspect = self { true } else { false } }
     }
 
-    /// A file of the backup as it lies in the target.
+    /// The size and digest of a file.
     package struct Stored: Equatable, Sendable {
         package var bytes: Int64
         /// 64 hexadecimal digits.
@@ -39,11 +39,11 @@ package struct BackupManifest: Equatable, Sendable {
     package var name: BackupName
     /// The state of the store when it was copied.
     package var facts: SnapshotFacts
-    /// The sealed file, and the snapshot inside it including the digest at its end.
+    /// The encrypted file, and the snapshot inside it including its trailing digest.
     package var stored: Stored
     package var snapshot: Stored
     package var operatorBundle: Stored?
-    /// The public keys whose owners can open it: `age1...`. When there are none, everybody can read it.
+    /// The public keys to which it is encrypted: `age1...`. Empty if it is not encrypted.
     package var recipients: [String]
     /// The host whose member was copied, and the versions of the software involved.
     package var host: String
@@ -142,7 +142,7 @@ extension BackupManifest {
     package init(_ bytes: [UInt8], of name: BackupName) throws(Unreadable) {
         let json: JSONValue
         do throws(JSONError) { json = try JSONValue(parsing: bytes) } catch { throw Unreadable(description: "\(name.manifest): \(error)") }
-        func bad(_ field: String) -> Unreadable { Unreadable(description: "\(name.manifest): \(field) is missing or makes no sense") }
+        func bad(_ field: String) -> Unreadable { Unreadable(description: "\(name.manifest): \(field) is missing or invalid") }
         func number(_ field: String) throws(Unreadable) -> Int64 {
             guard let value = json[field]?.int64, value >= 0 else { throw bad(field) }
             return value
@@ -153,7 +153,8 @@ extension BackupManifest {
         }
         guard let version = json["schemaVersion"]?.int64, json["kind"]?.string == "covey-backup" else { throw bad("schemaVersion") }
         guard version <= Self.schemaVersion else {
-            throw Unreadable(description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); use that one")
+            throw Unreadable(
+                description: "\(name.manifest) was written by a newer version of Covey (schema \(version)); upgrade Covey to read it")
         }
         guard json["cluster"]?.string == name.history.cluster, json["clusterID"]?.string == ClusterIDText.text(name.history.id),
             json["takenAt"]?.string.flatMap(Moment.parse) == name.taken, json["revision"]?.int64 == name.revision

@@ -1,17 +1,17 @@
-// The names of files in a backup target. They sort by revision, and nobody needs a key to list them:
+// The names of files in a backup target. They sort by revision, and can be listed without a decryption key:
 //
-//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.snapshot.zst.age     a whole backup, sealed
-//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.operator.zst.age     what a new operator needs
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.snapshot.zst.age     a full backup, encrypted
+//     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.operator.zst.age     inventory, ledger and CAs
 //     main/4f1c9a0b7d2e6c35/full/0000000000000918204-20261218T140000Z.json                 its manifest, written last
 //     main/4f1c9a0b7d2e6c35/changes/0000000000000918205-0000000000000918777-20261218T140005Z.zst.age
-//     main/4f1c9a0b7d2e6c35/changes/known.json                                              up to when there are no others
+//     main/4f1c9a0b7d2e6c35/changes/known.json                                              heartbeat of an idle cluster
 //
 // The second part is the cluster's id. Each bootstrap and each restore gives the cluster a new one, so revisions of different
 // histories are never mixed.
 
 import Primitives
 
-/// One history of a cluster: the cluster's name, and the id it was created with.
+/// One incarnation of a cluster: the cluster's name, and the id it was created with.
 package struct BackupHistory: Hashable, Sendable, Comparable, CustomStringConvertible {
     package var cluster: String
     package var id: UInt64
@@ -108,7 +108,7 @@ package enum StoredName: Equatable, Sendable {
     case changes(ChangesName)
     case changesKnown(BackupHistory)
 
-    /// Nil when the file is not ours; such files are left alone.
+    /// Nil if Covey did not write the file; such files are left alone.
     package init?(_ name: String) {
         let parts = name.split(separator: "/", omittingEmptySubsequences: false)
         guard parts.count == 4, !parts[0].isEmpty, let id = ClusterIDText.id(parts[1]) else { return nil }

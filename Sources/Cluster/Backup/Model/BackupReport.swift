@@ -1,5 +1,4 @@
-// The state of a cluster's backups, as reported by the process that takes them. It writes this file into its folder; the agent
-// reads it for status, health and metrics.
+// The status of a cluster's backups. The backup worker writes it to a file, and the agent reads it for status, health and metrics.
 
 import JSON
 import Primitives
@@ -25,14 +24,14 @@ package struct BackupReport: Equatable, Sendable {
     }
 
     package var cluster: String
-    /// When the inventory first asked for backups.
+    /// When backups were first configured.
     package var since: Moment
     package var written: Moment
     /// `idle`, or the work in progress.
     package var phase = "idle"
     package var targets: [Target] = []
     package var isSealed = true
-    /// This host takes the backups; the others only look at the targets.
+    /// This host takes the backups; the others only list the targets.
     package var isTaking = false
     /// The newest verified backup in any target.
     package var verified: BackupName? { targets.compactMap(\.verified).max { $0.taken < $1.taken } }
@@ -54,7 +53,7 @@ package struct BackupReport: Equatable, Sendable {
         ])
     }
 
-    /// Nil when this is not a report, or has another version. Nothing is known then.
+    /// Nil if this is not a report, or has another schema version.
     package init?(_ bytes: [UInt8]) {
         // The kind of error does not matter, because the file is rewritten every few seconds.
         guard let json = try? JSONValue(parsing: bytes) else { return nil }

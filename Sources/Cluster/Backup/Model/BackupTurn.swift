@@ -1,12 +1,11 @@
-// Decides which host takes the cluster's backups: the first healthy follower by name, or the leader when there is no such follower.
-// Every host decides for itself from what the members say. When two hosts disagree for a moment, the target gets two backups, which
-// does no harm.
+// Elects the host that takes the cluster's backups: the first healthy follower by name, or the leader if there is none. Every host decides
+// independently from the members' status. If two hosts briefly disagree, the target gets two backups, which is harmless.
 
 package struct BackupTurn: Equatable, Sendable {
     package struct Member: Equatable, Sendable {
         package var name: String
         package var isLeader: Bool
-        /// The member answers, knows a leader, and is not a learner.
+        /// The member is reachable, knows a leader, and is not a learner.
         package var isUp: Bool
 
         package init(name: String, isLeader: Bool, isUp: Bool) {
@@ -16,7 +15,7 @@ package struct BackupTurn: Equatable, Sendable {
         }
     }
 
-    /// Nil when no member can.
+    /// Nil if no member is up.
     package static func host(_ members: [Member]) -> String? {
         let able = members.filter(\.isUp).sorted { $0.name < $1.name }
         return (able.first { !$0.isLeader } ?? able.first)?.name

@@ -7,7 +7,7 @@ package struct BundledFile: Equatable, Sendable {
     package var mode: Int
     package var bytes: [UInt8]
 
-    /// Keys, certificates and inventories are small. A longer file is not ours.
+    /// Keys, certificates and inventories are small, so a larger archive is rejected.
     package static let bytesMax = 16 << 20
 
     package init(_ name: String, mode: Int = 0o600, _ bytes: [UInt8]) {
@@ -16,9 +16,9 @@ package struct BundledFile: Equatable, Sendable {
         self.bytes = bytes
     }
 
-    /// One file may be another archive, sealed separately: the authorities, which the cluster's hosts cannot read.
+    /// A nested archive with the CAs, encrypted separately so that the cluster's hosts cannot read it.
     package static let sealedAuthorities = "authorities.tar.age"
-    /// The folder for the files of that archive. Below it they have the same names as on the operator's machine.
+    /// The directory for the files of that archive. Below it they have the same names as on the operator's machine.
     package static let authorities = "authorities/"
     package static let inventory = "cluster.yaml"
     package static let ledger = "ledger.json"

@@ -3,7 +3,7 @@
 //
 //     covey-changes 1\n                                                     then records: kind, length (varint), payload
 //     'H' JSON: cluster, clusterID, host, programVersion                    the first record
-//     'T' nanoseconds since 1970 (8 bytes, big endian)                      what follows was told then
+//     'T' nanoseconds since 1970 (8 bytes, big endian)                      the time of the following records
 //     'L' lease id, seconds it was granted for (8 bytes each)               of leases that keys refer to
 //     'P' mvccpb.KeyValue                                                   a put, as it is stored
 //     'D' mvccpb.KeyValue                                                   a deletion: key and mod_revision
@@ -92,16 +92,15 @@ package struct SegmentWriter: Sendable {
             told = moment
         }
         for change in changes {
-            invariant(change.revision == revision, "changes of \(revision) and \(change.revision) come apart")
+            invariant(change.revision == revision, "a batch mixes revisions \(revision) and \(change.revision)")
             append(change.kind == .put ? "P" : "D", change.pair)
         }
         count += UInt64(changes.count)
         revisions = (revisions?.lowerBound ?? revision)...revision
     }
 
-    /// Adds whole revisions in the form in which a member sends them, which is also the form in which they are written (`P` and
-    /// `D`). They are copied unchanged, in runs between two times. `told`: the time by which a revision existed, and the last
-    /// revision with the same time.
+    /// Adds whole revisions as a member sends them, which is also the file format (`P` and `D`). They are copied unchanged, in runs between
+    /// timestamps. `told`: returns a revision's timestamp, and the last revision with the same timestamp.
     package mutating func add(
         records: [UInt8], leases: inout Set<Int64>, told moment: (Int64) -> (moment: Moment, through: Int64)
     ) throws(SegmentDamage) {
@@ -112,7 +111,7 @@ package struct SegmentWriter: Sendable {
         while at < records.count {
             let kind = records[at]
             guard kind == 0x50 || kind == 0x44, let payload = SegmentFormat.payload(records, at + 1), payload.upperBound <= records.count
-            else { throw SegmentDamage("the member sent something that is not a change") }
+            else { throw SegmentDamage("the member sent an invalid change record") }
             let (revision, lease) = try Self.facts(all.extracting(payload))
             guard revision > last || revision == last && at > 0 else { throw SegmentDamage("revision \(revision) follows \(last)") }
             if revision > through {
@@ -162,10 +161,10 @@ package struct SegmentWriter: Sendable {
 package struct SegmentDamage: Error, Equatable, Sendable, CustomStringConvertible {
     package var what: String
     package init(_ what: String) { self.what = what }
-    package var description: String { "the file with changes is damaged: \(what)" }
+    package var description: String { "the change segment is corrupt: \(what)" }
 }
 
-/// Reads a segment while it arrives. `next` returns nil when it needs more bytes; `finish` says whether the segment was complete.
+/// Parses a segment incrementally. `next` returns nil when it needs more bytes; `finish` throws if the segment is incomplete.
 package struct SegmentReader: Sendable {
     package enum Record: Equatable, Sendable {
         case lease(LeaseRecord)
@@ -182,7 +181,7 @@ package struct SegmentReader: Sendable {
     private var count: Int64 = 0
     private var last: Int64 = 0
 
-    /// The head of the segment must match its name.
+    /// The segment's header must match its name.
     package init(_ name: ChangesName) { self.name = name }
 
     package mutating func feed(_ more: RawSpan) {
@@ -192,7 +191,7 @@ package struct SegmentReader: Sendable {
     package mutating func next() throws(SegmentDamage) -> Record? {
         if !hasBegun {
             guard bytes.count >= SegmentFormat.magic.count else { return nil }
-            guard bytes.starts(with: SegmentFormat.magic) else { throw SegmentDamage("it does not begin like one") }
+            guard bytes.starts(with: SegmentFormat.magic) else { throw SegmentDamage("its format marker is missing") }
             start = SegmentFormat.magic.count
             hasBegun = true
         }
@@ -225,7 +224,7 @@ package struct SegmentReader: Sendable {
             length |= UInt64(byte & 0x7f) << shift
             if byte < 0x80 { break }
             shift += 7
-            guard shift < 35 else { throw SegmentDamage("a length makes no sense") }
+            guard shift < 35 else { throw SegmentDamage("a record has an invalid length") }
         }
         guard length <= UInt64(SegmentFormat.recordBytesMax) else { throw SegmentDamage("a record has \(length) bytes") }
         guard bytes.count - at >= Int(length) else { return nil }
@@ -236,14 +235,14 @@ package struct SegmentReader: Sendable {
     }
 
     private mutating func take(_ kind: UInt8, _ payload: [UInt8]) throws(SegmentDamage) -> Record? {
-        guard hasHead || kind == 0x48 else { throw SegmentDamage("its head is missing") }
+        guard hasHead || kind == 0x48 else { throw SegmentDamage("its header is missing") }
         switch kind {
         case 0x48:  // H
-            // A payload that is not JSON is not a head either.
+            // A payload that is not JSON fails the check below.
             let head = try? JSONValue(parsing: payload)
             guard !hasHead, head?["cluster"]?.string == name.history.cluster,
                 head?["clusterID"]?.string == ClusterIDText.text(name.history.id)
-            else { throw SegmentDamage("it is of another cluster") }
+            else { throw SegmentDamage("it belongs to another cluster") }
             hasHead = true
             return nil
         case 0x54:  // T
@@ -276,7 +275,7 @@ package struct SegmentReader: Sendable {
     }
 
     private func numbers(_ payload: [UInt8], _ count: Int) throws(SegmentDamage) -> [Int64] {
-        guard payload.count == 8 * count else { throw SegmentDamage("a record has \(payload.count) bytes, \(8 * count) belong there") }
+        guard payload.count == 8 * count else { throw SegmentDamage("a record has \(payload.count) bytes instead of \(8 * count)") }
         return (0..<count).map { i in payload[8 * i..<8 * i + 8].reduce(0) { $0 << 8 | Int64($1) } }
     }
 }

@@ -1,10 +1,10 @@
-// Decides which full backup and which changes are needed to restore a given revision or moment. It works on names and manifests
-// alone, so a plan can be shown before anything is downloaded or decrypted.
+// Selects the full backup and the change segments needed to restore to a revision or a point in time. It uses only names and manifests, so
+// a plan can be shown before anything is downloaded or decrypted.
 
 import JSON
 import Primitives
 
-/// A note written beside the changes from time to time: at `moment` the cluster had no changes after `revision`.
+/// A heartbeat stored beside the segments: at `moment` the cluster had no changes after `revision`.
 package struct ChangesKnown: Equatable, Sendable {
     package var revision: Int64
     package var moment: Moment
@@ -18,9 +18,9 @@ package struct ChangesKnown: Equatable, Sendable {
         JSONValue.object([.init("revision", .number(revision)), .init("moment", .string("\(moment)"))]).text() + "\n"
     }
 
-    /// Nil when the file is not such a note. Nothing is known then.
+    /// Nil if the file is not a valid heartbeat.
     package init?(_ bytes: [UInt8]) {
-        // The reason does not matter, because the note is rewritten within a minute.
+        // The reason does not matter, because the heartbeat is rewritten within a minute.
         guard let json = try? JSONValue(parsing: bytes), let revision = json["revision"]?.int64,
             let moment = json["moment"]?.string.flatMap(Moment.parse)
         else { return nil }
@@ -49,13 +49,13 @@ package struct RestoreChain: Equatable, Sendable {
 
         package var description: String {
             switch self {
-            case .noBackup: "there is no backup that can be used; see: covey backup ls"
+            case .noBackup: "there is no usable backup; see: covey backup ls"
             case .tooOld(let oldest):
                 "the oldest usable backup was taken at \(oldest.taken), revision \(oldest.revision); nothing before it can be restored"
             case .missing(let revision, .revision(let wanted)):
-                "changes are known up to revision \(revision); \(wanted) is not among them. Ask for \(revision), or less"
+                "the backup ends at revision \(revision), before revision \(wanted). Choose revision \(revision) or lower"
             case .missing(let revision, _):
-                "changes are known up to revision \(revision), not up to that moment. Ask for --revision \(revision)"
+                "the backup ends at revision \(revision), before the requested time. Use --revision \(revision)"
             }
         }
     }
@@ -64,9 +64,9 @@ package struct RestoreChain: Equatable, Sendable {
     /// The segments in order. They may overlap each other and the base, so each revision must be taken only once.
     package var segments: [ChangesName]
     package var wish: Wish
-    /// The revision after the restore; nil when only reading the changes can tell, as for a moment.
+    /// The revision after the restore; nil for a point in time, where it is known only after reading the changes.
     package var revision: Int64?
-    /// The first revision behind a gap in the changes, which cannot be restored; 0 when there is none.
+    /// The first revision after a gap in the changes, which cannot be restored; 0 if there is no gap.
     package var unreachedFrom: Int64 = 0
 
     /// Unverified backups are used only when `acceptsUnverified` is set, and suspect ones only when asked for by name.
@@ -99,8 +99,8 @@ package struct RestoreChain: Equatable, Sendable {
             guard wanted <= end else { throw .missing(after: end, wish) }
             (self.segments, revision) = (chain.filter { $0.first <= wanted }, wanted)
         case .moment(let moment):
-            // When no changes follow, the cluster may have been idle, or its last changes may be missing. Only a record with a
-            // later time tells which.
+            // If no changes follow, either the cluster was idle or its last changes are missing. Only a later timestamp proves that it was
+            // idle.
             let words =
                 (chain.last.map { [$0.complete] } ?? []) + (known.map { $0.revision <= end ? [$0.moment] : [] } ?? [])
                 + usable.filter { $0.facts.revision <= end }.map(\.name.taken)

@@ -1,7 +1,7 @@
-// Decides which backups of one history are kept and which may be deleted. Everything that deletes backups asks here first.
+// The retention policy for the backups of one incarnation. All pruning goes through it.
 //
-// The newest backup of each recent hour, day and month is kept. Two are never deleted, whatever their age: the newest verified
-// backup, and the one that the changes of the last days build on.
+// The newest backup of each recent hour, day and month is kept. Two are never deleted, whatever their age: the newest verified backup, and
+// the base of the point-in-time recovery window.
 
 import Primitives
 
@@ -10,7 +10,7 @@ package struct Retention: Equatable, Sendable {
     package var hourly: Int
     package var daily: Int
     package var monthly: Int
-    /// Any moment within this time can be restored.
+    /// The point-in-time recovery window.
     package var anyMomentSeconds: Int64
 
     package init(hourly: Int, daily: Int, monthly: Int, anyMomentSeconds: Int64) {
@@ -23,7 +23,7 @@ package struct Retention: Equatable, Sendable {
     package struct Verdict: Equatable, Sendable {
         package var backups: [BackupName] = []
         package var segments: [ChangesName] = []
-        /// Why nothing may be deleted, unless simply everything is still wanted.
+        /// Why pruning is suspended; nil if it is not.
         package var refusal: String?
     }
 
@@ -35,7 +35,7 @@ package struct Retention: Equatable, Sendable {
         }
         // Something is wrong with the cluster's data or with the target, so the earlier good backups are all there is.
         if let suspect = ascending.last(where: \.state.isSuspect), suspect.name > newestVerified.name {
-            return Verdict(refusal: "\(suspect.name.short) is suspect, and nothing after it was verified: all are kept")
+            return Verdict(refusal: "\(suspect.name.short) is suspect and no later backup is verified, so all are kept")
         }
         let good = ascending.filter { !$0.state.isSuspect }
         var kept: Set<BackupName> = [newestVerified.name]

@@ -1,8 +1,8 @@
-// Estimates when each revision was written. Changes may reach a target late, for example because it was unreachable for an hour. A
-// person who wants the state before a mistake means the time at the cluster, not at the target.
+// Estimates when each revision was committed. Changes may reach a target late, for example after an outage, but point-in-time
+// recovery needs the time at the cluster, not the time of the upload.
 //
-//     at 12:00:01 the cluster was at 70, and still at 12:00:05; at 12:00:06 it was at 75
-//     73 was there by 12:00:06, whenever it is told; and who has all up to 73 has all that had happened by 12:00:05
+// Example: the cluster is at revision 70 from 12:00:01 to 12:00:05, and at 75 at 12:00:06. Revision 73 then gets the timestamp
+// 12:00:06, and a backup that ends at 73 is known to be complete up to 12:00:05.
 
 package struct RevisionClock: Sendable {
     private struct Mark: Sendable {
@@ -13,14 +13,14 @@ package struct RevisionClock: Sendable {
     }
 
     private var marks: [Mark] = []
-    /// Enough for every second of a day, with some room for more exact recent marks.
+    /// Enough for every second of a day, plus finer marks for recent revisions.
     package static let marksMax = 100_000
 
     package init() {}
 
     package mutating func note(_ revision: Int64, at moment: Moment) {
         if let mark = marks.last, revision <= mark.revision {
-            // A lower revision comes from a member that is behind, and says nothing about the others.
+            // A lower revision comes from a lagging member and is ignored.
             if revision == mark.revision { marks[marks.count - 1].last = max(mark.last, moment) }
             return
         }
@@ -28,7 +28,7 @@ package struct RevisionClock: Sendable {
         marks.append(Mark(revision: revision, first: moment, last: moment))
     }
 
-    /// For times long past, one mark per second is enough: its revision existed by then as well.
+    /// Thins the marks to one per second, which keeps timestamps correct to the second.
     private mutating func makeRoom() {
         var kept: [Mark] = []
         for mark in marks {

@@ -54,9 +54,9 @@ package struct Schedule: Equatable, Sendable {
             throw Refusal(
                 "\(words.first.map { "\"\($0)\"" } ?? "nothing") is not part of a schedule; for example: hourly, or *-*-* *:00/30")
         }
-        guard next(after: 946_684_800) != nil else { throw Refusal("that day never comes") }
+        guard next(after: 946_684_800) != nil else { throw Refusal("that date does not exist") }
         for (a, b) in zip(times, times.dropFirst()) where b - a < Schedule.shortestPause {
-            throw Refusal("it comes more than once a minute; changes between backups are kept as they happen")
+            throw Refusal("backups cannot run more than once a minute; changes between backups are saved continuously")
         }
     }
 
@@ -66,7 +66,7 @@ package struct Schedule: Equatable, Sendable {
         "yearly": "*-01-01 00:00:00", "annually": "*-01-01 00:00:00",
     ]
 
-    // MARK: Asking
+    // MARK: Queries
 
     /// The first time due after this second (since 1970); nil when there is none.
     package func next(after second: Int64) -> Int64? {
@@ -94,7 +94,7 @@ package struct Schedule: Equatable, Sendable {
         return nil
     }
 
-    // MARK: Reading
+    // MARK: Parsing
 
     private static let names = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 
@@ -116,7 +116,7 @@ package struct Schedule: Equatable, Sendable {
     }
 
     private static func date(_ text: String) throws(Refusal) -> (years: [Int]?, months: [Int], days: [Int]) {
-        guard !text.contains("~") else { throw Refusal("days counted from the end of a month (~) are not known here") }
+        guard !text.contains("~") else { throw Refusal("days counted from the end of a month (~) are not supported") }
         let parts = text.split(separator: "-", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2 || parts.count == 3 else { throw Refusal("\"\(text)\" is not a date; write *-*-*, or year-month-day") }
         let years = parts.count == 3 && parts[0] != "*" ? try numbers(parts[0], 1970...2199, "year") : nil

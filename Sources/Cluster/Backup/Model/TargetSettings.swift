@@ -1,7 +1,6 @@
-// Where backups are stored, as the inventory says: in a folder, in a bucket of an S3-compatible store, or in a folder reached by
-// SSH.
+// The location of a backup target: a directory, a bucket in an S3-compatible store, or a directory on an SFTP server.
 //
-//     near: /srv/backup                                        a folder: on another disk, or a mounted share
+//     near: /srv/backup                                        a directory: on another disk, or a mounted share
 //     offsite: {url: s3://covey-backups/prod, region: eu-central-1, objectLock: 14d}
 //     cellar: sftp://covey@cellar.example:22/srv/backup
 
@@ -20,7 +19,7 @@ package struct TargetSettings: Equatable, Sendable {
     package var region = "us-east-1"
     /// The PEM bundle with which the store's certificate is checked; nil for the system's own.
     package var trustedCA: String?
-    /// For this long nobody can remove or change a backup, not even the cluster's hosts. 0 means no lock.
+    /// The S3 Object Lock period, during which not even the cluster's hosts can delete or change a backup. 0 means no lock.
     package var objectLockSeconds: Int64 = 0
     /// The file with the credentials on the hosts; nil for the systemd credential `backup-NAME` or /etc/covey/backup/NAME.
     package var credentials: String?
@@ -39,9 +38,9 @@ package struct TargetSettings: Equatable, Sendable {
         }
     }
 
-    package static let allowed = "a folder /PATH, s3://BUCKET/PREFIX, or sftp://USER@HOST:PORT/PATH"
+    package static let allowed = "a directory /PATH, s3://BUCKET/PREFIX, or sftp://USER@HOST:PORT/PATH"
 
-    /// Nil when the text is not a place.
+    /// Nil if the text is not a valid location.
     package static func place(_ url: String) -> Place? {
         guard url.utf8.count <= 1024, url.utf8.allSatisfy({ (0x21...0x7e).contains($0) && !#""'`\$%?#"#.utf8.contains($0) }) else {
             return nil

@@ -1,11 +1,11 @@
-// A place that stores files by name. All calls block, so they belong on threads that may wait. Errors that may pass, such as a
-// broken connection or an overloaded store, are retried here, one piece at a time. Errors that are thrown are final.
+// A location that stores files by name. All calls block. Transient errors, such as a broken connection or an overloaded store, are retried
+// here chunk by chunk; errors that are thrown are final.
 
 import BackupModel
 import Primitives
 
 package protocol BackupTarget: AnyObject {
-    /// The target's name and place: `offsite (s3://covey-backups/prod)`.
+    /// The target's name and URL: `offsite (s3://covey-backups/prod)`.
     var title: String { get }
 
     /// All files whose names begin with `prefix`, sorted by name.
@@ -27,7 +27,7 @@ package protocol BackupTarget: AnyObject {
 package protocol TargetUpload: AnyObject {
     func append(_ bytes: RawSpan) throws(TargetError)
     func finish() throws(TargetError)
-    /// Gives up the file and deletes its parts, as far as the target can still be reached.
+    /// Aborts the upload and deletes its parts, if the target is still reachable.
     func abandon()
 }
 
@@ -43,13 +43,13 @@ package struct StoredObject: Equatable, Sendable {
 
 package struct TargetError: Error, Equatable, Sendable, CustomStringConvertible {
     package enum Kind: Equatable, Sendable {
-        /// The target does not answer, or the connection breaks again and again.
+        /// The target does not respond, or the connection keeps breaking.
         case unreachable
         /// The target does not accept our credentials, or they do not allow this.
         case refused
         case full
         case missing
-        /// A person has to change the target or its settings in the inventory.
+        /// The target or its settings in the inventory are misconfigured.
         case setup
         case failed
     }
@@ -68,7 +68,7 @@ package struct TargetError: Error, Equatable, Sendable, CustomStringConvertible 
 }
 
 extension BackupTarget {
-    /// The size of one piece. It is small enough to be sent again when a connection breaks.
+    /// The size of one chunk: small enough to resend when a connection breaks.
     package static var pieceBytes: Int { 8 << 20 }
 
     func error(_ kind: TargetError.Kind, _ what: String) -> TargetError { TargetError(kind, title, what) }
@@ -76,7 +76,7 @@ extension BackupTarget {
     /// Reads a small file. Throws when it is longer than `bytesMax`.
     package func readAll(_ name: String, bytesMax: Int) throws(TargetError) -> [UInt8] {
         let bytes = try read(name, at: 0, count: bytesMax + 1)
-        guard bytes.count <= bytesMax else { throw error(.failed, "\(name) is longer than \(bytesMax) bytes, which it should not be") }
+        guard bytes.count <= bytesMax else { throw error(.failed, "\(name) exceeds the limit of \(bytesMax) bytes") }
         return bytes
     }
 

@@ -1,4 +1,4 @@
-// Stores backups in a folder of this machine, which may be a mounted share. The folder itself is never created: when it is missing
+// Stores backups in a directory of this machine, which may be a mounted share. The directory itself is never created: when it is missing
 // the share is not mounted, and the files would fill the host's own disk.
 
 import BackupModel
@@ -18,7 +18,7 @@ package final class FolderTarget: BackupTarget {
         title = name.isEmpty ? root : "\(name) (\(root))"
     }
 
-    // MARK: Looking
+    // MARK: Reading
 
     package func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
         try checkRoot()
@@ -82,7 +82,7 @@ package final class FolderTarget: BackupTarget {
         return bytes
     }
 
-    // MARK: Changing
+    // MARK: Writing
 
     package func write(_ name: String) throws(TargetError) -> any TargetUpload {
         try checkRoot()
@@ -99,7 +99,7 @@ package final class FolderTarget: BackupTarget {
 
     private func checkRoot() throws(TargetError) {
         guard unsafe access(root, F_OK) == 0 else {
-            throw error(.setup, "the folder \(root) does not exist; mount the share, or create it: install -d -m 0700 \(root)")
+            throw error(.setup, "the directory \(root) does not exist; mount the share, or create it: install -d -m 0700 \(root)")
         }
     }
 

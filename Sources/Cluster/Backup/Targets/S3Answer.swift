@@ -1,4 +1,4 @@
-// Reads the little XML that S3-compatible stores answer with: elements by name and in order, ignoring how they are nested.
+// A minimal parser for the XML responses of S3-compatible stores. It finds elements by name and ignores nesting.
 
 import Primitives
 

@@ -18,7 +18,7 @@ package final class S3Target: BackupTarget {
     private let lockSeconds: Int64
     private let credentials: S3Credentials
     private let door: HTTPDoor
-    /// How long a request is repeated before it fails.
+    /// How long a request is retried before it fails.
     package var patienceSeconds: UInt64 = 120
 
     package init(_ settings: TargetSettings) throws(TargetError) {
@@ -32,7 +32,7 @@ package final class S3Target: BackupTarget {
         credentials = try Self.credentials(settings, title)
         let endpoint = settings.endpoint ?? "https://s3.\(settings.region).amazonaws.com"
         guard let origin = HTTPDoor.origin(endpoint) else {
-            throw TargetError(.setup, title, "endpoint \(endpoint) is not a URL; want https://HOST or https://HOST:PORT")
+            throw TargetError(.setup, title, "endpoint \(endpoint) is not a URL; expected https://HOST or https://HOST:PORT")
         }
         do throws(TLSError) { door = try HTTPDoor(origin, trustedCA: settings.trustedCA) } catch {
             throw TargetError(.setup, title, "\(error)")
@@ -43,12 +43,13 @@ package final class S3Target: BackupTarget {
         let file = try TargetCredentials.read(settings, title)
         guard let credentials = S3Credentials(file: String(decoding: file.bytes, as: UTF8.self)) else {
             throw TargetError(
-                .setup, title, "\(file.path) holds no credentials; want the lines aws_access_key_id = ID and aws_secret_access_key = KEY")
+                .setup, title,
+                "\(file.path) contains no credentials; expected the lines aws_access_key_id = ID and aws_secret_access_key = KEY")
         }
         return credentials
     }
 
-    // MARK: Looking
+    // MARK: Reading
 
     package func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
         var found: [StoredObject] = []
@@ -61,7 +62,7 @@ package final class S3Target: BackupTarget {
             for object in answer.blocks("Contents") {
                 guard let key = object.first("Key"), key.hasPrefix(self.prefix), let bytes = object.first("Size").flatMap({ Int64($0) })
                 else {
-                    throw error(.failed, "the list of files cannot be understood")
+                    throw error(.failed, "cannot parse the object listing")
                 }
                 found.append(StoredObject(name: String(key.dropFirst(self.prefix.count)), bytes: bytes))
             }
@@ -79,7 +80,7 @@ package final class S3Target: BackupTarget {
         return answer.status == 206 ? answer.body : Array(answer.body.dropFirst(Int(offset)).prefix(count))
     }
 
-    // MARK: Changing
+    // MARK: Writing
 
     package func write(_ name: String) throws(TargetError) -> any TargetUpload { S3Upload(self, name) }
 
@@ -112,7 +113,7 @@ package final class S3Target: BackupTarget {
         request.query = [("uploads", "")]
         request.fields = lockFields
         guard let id = try S3Answer(send(request, "write \(name)").body).first("UploadId") else {
-            throw error(.failed, "the store gave no id for the upload of \(name)")
+            throw error(.failed, "the store returned no upload ID for \(name)")
         }
         return id
     }
@@ -123,7 +124,7 @@ package final class S3Target: BackupTarget {
         request.query = [("partNumber", "\(part)"), ("uploadId", id)]
         request.body = bytes
         let answer = try send(request, "write part \(part) of \(name)")
-        guard let tag = answer.fields["ETag"] else { throw error(.failed, "the store gave no tag for part \(part) of \(name)") }
+        guard let tag = answer.fields["ETag"] else { throw error(.failed, "the store returned no ETag for part \(part) of \(name)") }
         return tag
     }
 
@@ -141,7 +142,7 @@ package final class S3Target: BackupTarget {
     fileprivate func abort(_ path: String, _ id: String) throws(TargetError) {
         var request = S3Request("DELETE", path)
         request.query = [("uploadId", id)]
-        _ = try send(request, "give up \(path)", accepts: [200, 204, 404])
+        _ = try send(request, "abort the upload of \(path)", accepts: [200, 204, 404])
     }
 
     private var lockFields: [(name: String, value: String)] {
@@ -152,7 +153,7 @@ package final class S3Target: BackupTarget {
 
     // MARK: Requests
 
-    /// Repeats the request when that may help. All requests here may be sent twice.
+    /// Retries the request after transient errors. All requests here are idempotent.
     private func send(_ request: S3Request, _ what: String, accepts: Set<Int> = [200]) throws(TargetError) -> HTTPDoor.Answer {
         var request = request
         if !request.body.isEmpty, let digest = ContentMD5.text(request.body) { request.fields.append(("Content-MD5", digest)) }
@@ -182,7 +183,7 @@ package final class S3Target: BackupTarget {
         let code = said.first("Code") ?? "status \(answer.status)"
         let text = "\(what): \(code)" + (said.first("Message").map { ": \($0)" } ?? "")
         switch code {
-        case "NoSuchBucket": return error(.setup, "\(text); make the bucket \(bucket), or correct its name")
+        case "NoSuchBucket": return error(.setup, "\(text); create the bucket \(bucket), or correct its name")
         case "RequestTimeTooSkewed": return error(.setup, "\(text); set this host's clock")
         case "NoSuchKey": return error(.missing, text)
         case "QuotaExceeded", "XMinioStorageFull", "EntityTooLarge", "InsufficientStorage": return error(.full, text)

@@ -1,5 +1,5 @@
 // The client's side of SFTP version 3 over the pipes of `ssh`, as far as storing files needs it (draft-ietf-secsh-filexfer-02).
-// Most requests wait for their answer before the next one is sent. Only pieces of files are read and written many at a time.
+// Most requests wait for their response before the next is sent. Only reads and writes of file chunks are pipelined.
 //
 //     length u32 | type u8 | id u32 | ...       strings: length u32 and bytes
 
@@ -13,9 +13,9 @@ enum SFTPFailure: Error, Equatable, CustomStringConvertible {
     case notStarted(SystemError)
     /// The connection has ended, or there never was one.
     case lost(String)
-    /// The host answered, but refused the login.
+    /// The host is reachable but refused the login.
     case refusedByHost(String)
-    /// `ssh` does not know the key that the host shows, or knows another one.
+    /// The host key is unknown, or differs from the known one.
     case strangeHost(isKnown: Bool, String)
     case malformed
     case status(code: UInt32, String)
@@ -30,7 +30,7 @@ enum SFTPFailure: Error, Equatable, CustomStringConvertible {
         switch self {
         case .notStarted(let error): "\(error); install openssh-client"
         case .lost(let why), .refusedByHost(let why), .strangeHost(_, let why): why
-        case .malformed: "the other side does not speak SFTP; a text printed at login can cause this"
+        case .malformed: "invalid SFTP response; output from a login script can cause this"
         case .status(let code, let text): text.isEmpty ? "status \(code)" : text
         }
     }
@@ -49,14 +49,14 @@ final class SFTPSession {
     private let process: pid_t
     private let input: Int32
     private let output: Int32
-    /// The messages of ssh itself.
+    /// The standard error of ssh.
     private let words: Int32
     private var id: UInt32 = 0
 
-    /// Every server accepts pieces of this size.
+    /// Every server accepts chunks of this size.
     private static let pieceBytes = 32 << 10
     private static let piecesAtOnce = 32
-    /// No valid answer is longer.
+    /// No valid response is longer.
     private static let packetBytesMax = 1 << 20
 
     init(_ words: [String]) throws(SFTPFailure) {
@@ -93,7 +93,7 @@ final class SFTPSession {
         while unsafe waitpid(process, &status, 0) < 0, errno == EINTR {}
     }
 
-    // MARK: Questions
+    // MARK: Requests
 
     func list(_ path: String) throws(SFTPFailure) -> [Entry] {
         let handle = try string(of: ask(11, text(path)), kind: 102)
@@ -160,7 +160,7 @@ final class SFTPSession {
             var isShort = false
             for start in starts {
                 var answer = try Answer(packet())
-                // After a short answer, the following ones would be in the wrong place, so their pieces are requested again.
+                // After a short read the following responses have the wrong offsets, so their chunks are requested again.
                 if isShort { continue }
                 if answer.kind == 103 {
                     let piece = try answer.rest.string()
@@ -168,7 +168,7 @@ final class SFTPSession {
                     isShort = piece.count < min(Self.pieceBytes, count - start)
                 } else {
                     guard answer.kind == 101, try answer.rest.peeked() == 1 else { throw try answer.failure() }
-                    // At the end of the file, the remaining answers still have to be read.
+                    // At the end of the file, the remaining responses still have to be read.
                     for _ in starts.drop(while: { $0 <= start }) { _ = try packet() }
                     return found
                 }
@@ -304,7 +304,7 @@ final class SFTPSession {
         return bytes
     }
 
-    /// ssh always ends with the same exit code. Only its messages tell a refused login from a lost connection.
+    /// ssh uses one exit code for all failures. Only its messages distinguish a refused login from a lost connection.
     private func ended() -> SFTPFailure {
         _ = fcntl(words, F_SETFL, O_NONBLOCK)
         // ssh prints the reason and then ends; the pipe closes a moment later.
@@ -316,7 +316,7 @@ final class SFTPSession {
         let text = lines.suffix(3).joined(separator: "; ").filter { $0 != "\r" }
         if has(text, "Host key verification failed") { return .strangeHost(isKnown: has(text, "has changed"), text) }
         if ["Permission denied", "not known", "bad permissions"].contains(where: { has(text, $0) }) {
-            return .refusedByHost(text + " — the same by hand, as the same user: ssh -o BatchMode=yes -s HOST sftp")
+            return .refusedByHost(text + " — to reproduce, run as the same user: ssh -o BatchMode=yes -s HOST sftp")
         }
         return .lost(text.isEmpty ? "the connection was closed" : text)
     }

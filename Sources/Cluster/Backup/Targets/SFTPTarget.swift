@@ -1,7 +1,7 @@
-// Stores backups in a folder on another machine, through this machine's `ssh` with its configuration: keys, known hosts, jump
+// Stores backups in a directory on another machine, through this machine's `ssh` with its configuration: keys, known hosts, jump
 // hosts. The other machine needs only the sftp subsystem, so an account that may do nothing else is enough.
 //
-// After a broken connection it connects again and repeats the piece of 8 MiB that was under way.
+// After a broken connection it connects again and repeats the chunk of 8 MiB that was under way.
 
 import BackupModel
 import Glibc
@@ -15,11 +15,11 @@ package final class SFTPTarget: BackupTarget {
     private let port: Int
     private let words: [String]
     private var session: SFTPSession?
-    /// How long a piece is repeated before the transfer fails.
+    /// How long a chunk is retried before the transfer fails.
     package var patienceSeconds: UInt64 = 120
 
     package init(_ settings: TargetSettings) throws(TargetError) {
-        guard case .sftp(let user, let host, let port, let path) = settings.place else { unreachable("\(settings.url) is behind ssh") }
+        guard case .sftp(let user, let host, let port, let path) = settings.place else { unreachable("\(settings.url) is an SFTP URL") }
         title = "\(settings.name) (\(settings.url))"
         (root, self.host, self.port) = (path, host, port)
         var words = [
@@ -34,7 +34,7 @@ package final class SFTPTarget: BackupTarget {
         self.words = words + ["-s", "--", host, "sftp"]
     }
 
-    // MARK: Looking
+    // MARK: Reading
 
     package func list(_ prefix: String) throws(TargetError) -> [StoredObject] {
         try files(prefix).filter { !$0.name.hasSuffix(FolderTarget.unfinished) }.map { StoredObject(name: $0.name, bytes: $0.bytes) }
@@ -68,7 +68,7 @@ package final class SFTPTarget: BackupTarget {
         }
     }
 
-    // MARK: Changing
+    // MARK: Writing
 
     package func write(_ name: String) throws(TargetError) -> any TargetUpload {
         let path = root + "/" + name
@@ -76,7 +76,7 @@ package final class SFTPTarget: BackupTarget {
             var folder = self.root
             for part in name.split(separator: "/").dropLast() {
                 folder += "/" + part
-                // The folder usually exists already. If it cannot be created, opening the file shows why.
+                // The directory usually exists already. If it cannot be created, opening the file shows why.
                 do throws(SFTPFailure) { try session.makeFolder(folder) } catch { if error.isLost { throw error } }
             }
             try session.close(try session.open(path + FolderTarget.unfinished, .newFile))
@@ -136,17 +136,18 @@ package final class SFTPTarget: BackupTarget {
         }
     }
 
-    /// What a person has to know to go on. A new machine knows no host yet, and nobody can be asked.
+    /// Adds advice for host key errors. A new machine knows no host keys, and ssh runs in batch mode, so it cannot prompt.
     private func text(_ failure: SFTPFailure) -> String {
         guard case .strangeHost(let isKnown, let said) = failure else { return "\(failure)" }
         if isKnown {
-            return "the key of \(host) is not the one that this machine knows: it was installed anew, or somebody else answers in its "
-                + "place. Ask who looks after it before you remove the old key. ssh says: \(said)"
+            return
+                "the host key of \(host) has changed: the host was reinstalled, or is being impersonated. Check with its "
+                + "administrator before you remove the old key. ssh reported: \(said)"
         }
         return """
-            this machine does not know the key of \(host) yet. Add it, as root:
+            the host key of \(host) is unknown. Add it, as root:
                 ssh-keyscan -p \(port) \(host) | tee -a /etc/ssh/ssh_known_hosts | ssh-keygen -lf -
-            and compare what is printed with the same on \(host): ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub
+            Then compare the fingerprint with the output of this command on \(host): ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub
             """
     }
 
@@ -159,7 +160,7 @@ package final class SFTPTarget: BackupTarget {
             switch code {
             case 2: .missing
             case 3: .refused
-            // The protocol has no code for a full disk; servers answer "Failure".
+            // The protocol has no code for a full disk; servers return "Failure".
             default: .failed
             }
         }

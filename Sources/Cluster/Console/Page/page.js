@@ -57,16 +57,16 @@ const member = (one, pace, hasLag) => {
   const left = one.certificateSecondsLeft;
   const danger = used > 0.95 ? "! disk nearly full" : left !== null && left <= 0 ? "! certificate expired" : null;
   const mark = !one.isMember ? "none" : isDown ? "bad" : isIll || danger ? "warn" : "good";
-  const state = !one.isMember ? "not a member" : isDown ? "✕ down" : isIll ? "! unhealthy" : danger || "✓ serves";
-  const role = { leader: "leads; the others follow it", voter: "follows the leader", learner: "is catching up, has no vote yet", spare: "stands by" }[one.role];
+  const state = !one.isMember ? "not a member" : isDown ? "✕ down" : isIll ? "! unhealthy" : danger || "✓ serving";
+  const role = { leader: "leader", voter: "follower", learner: "learner (catching up, not voting)", spare: "spare" }[one.role];
   return node("li", { class: "card member " + mark },
     node("h3", {}, node("span", {}, one.name), node("span", { class: "state" }, state)),
-    node("p", { class: "quiet role" }, isDown ? one.reason || "does not answer" : isIll ? one.reason : role || one.role),
+    node("p", { class: "quiet role" }, isDown ? one.reason || "unreachable" : isIll ? one.reason : role || one.role),
     node("dl", {},
-      fact("Behind the leader", one.lag > 250 ? one.lag.toLocaleString("en") + " changes" : null, "warn"),
-      fact("Last heard of", one.ageSeconds > 0 ? age(one.ageSeconds) + " ago" : null, "warn"),
+      fact("Replication lag", one.lag > 250 ? one.lag.toLocaleString("en") + " entries" : null, "warn"),
+      fact("Last seen", one.ageSeconds > 0 ? age(one.ageSeconds) + " ago" : null, "warn"),
       fact("Reads", pace && !isDown ? digits(pace.reads) + " per second" : null),
-      fact("A disk write takes", one.fsyncP99Microseconds ? span(one.fsyncP99Microseconds / 1e6)
+      fact("Disk sync, p99", one.fsyncP99Microseconds ? span(one.fsyncP99Microseconds / 1e6)
         : pace && pace.syncTime !== null && !isDown ? span(pace.syncTime) : null),
       fact("Data", one.dbSizeInUse !== undefined ? bytes(one.dbSizeInUse) : null),
       fact("Disk", used === null ? null : [bytes(one.diskFree) + " free of " + bytes(one.diskSize),
@@ -84,8 +84,8 @@ const members = ({ status, paces }) => [node("h2", {}, "Members"),
 // Draws the points of some hours as a line, with gaps where there was no data.
 const curves = [
   ["writes", "Writes per second", digits], ["reads", "Reads per second", digits],
-  ["writeTime", "99 of 100 writes take less than", span], ["syncTime", "99 of 100 disk writes take less than", span],
-  ["storeBytes", "Data", bytes], ["leaderChanges", "Changes of leader", value => digits(value)]
+  ["writeTime", "Write latency, p99", span], ["syncTime", "Disk sync latency, p99", span],
+  ["storeBytes", "Data", bytes], ["leaderChanges", "Leader changes", value => digits(value)]
 ];
 const width = 300, height = 60;
 const plot = (points, [name, title, format]) => {
@@ -112,30 +112,30 @@ const plot = (points, [name, title, format]) => {
     drawn("svg", { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: "none", role: "img", "aria-label": spoken },
       drawn("line", { x1: 0, x2: width, y1: height, y2: height }), drawn("path", { class: "area", d: area }), drawn("path", { d: line })),
     node("p", { class: "scale quiet" }, node("span", {}, age(end - begin) + " ago"),
-      node("span", {}, isCount ? "" : "most: " + format(most)), node("span", {}, "now")));
+      node("span", {}, isCount ? "" : "max: " + format(most)), node("span", {}, "now")));
 };
 const plots = points => points && points.time.length > 1 ? [node("h2", {}, "The last " + age(Math.max(120, points.time[points.time.length - 1] - points.time[0]))),
   node("ul", { class: "cards plots plain-list" }, curves.map(curve => plot(points, curve)))] : [];
 
-// Steps and checks have short names in commands and logs. Here they are told to people who have never seen those.
+// Readable labels for the short names of steps and safety checks.
 const steps = {
-  "claim": "begin", "release": "end", "ledger": "write down who belongs to the cluster", "keys": "make keys", "certificates": "get certificates",
-  "render": "write the settings", "start": "start the server", "stop": "stop the server", "restart": "restart the server",
-  "quarantine": "set old data aside", "move-leader": "hand over the leadership", "offer": "look for the program", "upload": "get the program",
-  "slot": "put the program in place", "activate": "switch to the program", "revoke": "withdraw certificates", "trust": "trust authorities",
-  "recover": "look after a start", "backup": "take a backup"
+  "claim": "lock the cluster", "release": "unlock the cluster", "ledger": "update membership record", "keys": "generate keys", "certificates": "install certificates",
+  "render": "write the configuration", "start": "start the server", "stop": "stop the server", "restart": "restart the server",
+  "quarantine": "quarantine old data", "move-leader": "transfer leadership", "offer": "check for the release", "upload": "upload the release",
+  "slot": "install the release", "activate": "activate the release", "revoke": "revoke certificates", "trust": "update trusted CAs",
+  "recover": "recover after an agent restart", "backup": "take a backup"
 };
 const checks = {
-  "QUORUM": "Enough members serve", "MEMBERS": "All agree on who belongs to the cluster", "HASH": "All have the same data",
-  "CAUGHTUP": "Nobody is behind", "ALARM": "There are no alarms", "DISK": "The disks are quick and have room",
-  "CERT": "The certificates are valid", "CLOCK": "The clocks agree", "VERSION": "The versions fit together", "BACKUP": "There is a backup"
+  "QUORUM": "Quorum is healthy", "MEMBERS": "Member lists match", "HASH": "Data hashes match",
+  "CAUGHTUP": "No replication lag", "ALARM": "No alarms", "DISK": "Disk latency and free space",
+  "CERT": "Certificates are valid", "CLOCK": "Clocks are in sync", "VERSION": "Versions match", "BACKUP": "Recent backup exists"
 };
-// Several things that are asked of a server at once are one step: "unmask+enable+start".
+// Several unit actions can form one step: "unmask+enable+start".
 const words = step => steps[step] || steps[step.split("+").pop()] || step;
 const states = {
-  "intent": ["open", "…", "under way"], "done": ["done", "✓", "done"], "failed": ["failed", "✕", "failed"], "refused": ["failed", "✕", "refused"],
+  "intent": ["open", "…", "in progress"], "done": ["done", "✓", "done"], "failed": ["failed", "✕", "failed"], "refused": ["failed", "✕", "refused"],
   "passed": ["done", "✓", "passed"],
-  "told": ["told", "·", "not checked"], "overridden": ["waived", "!", "overridden"], "waits": ["open", "…", "waited for"]
+  "told": ["told", "·", "not checked"], "overridden": ["waived", "!", "overridden"], "waits": ["open", "…", "waiting"]
 };
 const item = (state, title, more) => {
   const [kind, sign, word] = states[state] || ["told", "·", state];
@@ -143,46 +143,46 @@ const item = (state, title, more) => {
     node("span", {}, title, " ", node("span", { class: "quiet" }, more || "")));
 };
 const kinds = {
-  "apply": "The inventory is applied", "converge": "The inventory is applied", "members": "Members are changed", "restart": "Members are restarted",
-  "upgrade": "The program is upgraded", "rollback": "The program before is put back", "certs": "Certificates are renewed",
-  "move-leader": "The leadership is handed over", "migrate": "The server is changed", "recover": "The cluster is recovered", "restore": "A backup is restored"
+  "apply": "Applying the inventory", "converge": "Applying the inventory", "members": "Changing membership", "restart": "Rolling restart",
+  "upgrade": "Rolling upgrade", "rollback": "Rollback", "certs": "Renewing certificates",
+  "move-leader": "Transferring leadership", "migrate": "Migrating to another engine", "recover": "Disaster recovery", "restore": "Restoring a backup"
 };
 const operation = ({ operation: one }) => {
   if (!one || one.state !== "open") return [];
   const news = one.news || { gates: [], step: "", waiting: "" };
   const waits = [...news.gates.filter(gate => gate.state === "waits").map(gate => gate.seen), news.waiting].filter(Boolean);
-  return [node("h2", {}, "Under way"), node("section", { class: "card operation" },
+  return [node("h2", {}, "Operation in progress"), node("section", { class: "card operation" },
     node("p", {}, node("strong", {}, kinds[one.kind] || one.kind), node("span", { class: "quiet" }, " by " + one.owner + ", for " + age(Date.now() / 1000 - one.began))),
     news.step ? node("p", { class: "step" }, "Step " + news.step) : null,
-    waits.map(why => node("p", { class: "waits" }, "Waits: " + why)),
+    waits.map(why => node("p", { class: "waits" }, "Waiting: " + why)),
     one.overrides.length ? node("p", { class: "quiet" }, "Overridden checks: " + one.overrides.join(", ")) : null,
     node("div", { class: "halves" },
       node("div", {}, node("h3", {}, "Steps on the hosts"),
         node("ol", { class: "steps" }, one.steps.map(step => item(step.phase, [node("strong", {}, step.host + " "), words(step.step)], step.result)))),
-      news.gates.length ? node("div", {}, node("h3", {}, "Checked before anything was changed"),
+      news.gates.length ? node("div", {}, node("h3", {}, "Safety checks"),
         node("ul", { class: "steps" }, news.gates.map(gate =>
         item(gate.state, (checks[gate.name] || gate.name) + (gate.state === "overridden" ? " (overridden)" : "") + ":", gate.seen)))) : null))];
 };
 
 // What was written and what grew in the last hour, as the members estimate it.
 const signed = value => value ? (value < 0 ? "−" : "+") + bytes(Math.abs(value)) : "—";
-const growth = ({ prefixes: all, prefixesNotice: notice }) => all && all.length ? [node("h2", {}, "What grew most in the last hour"),
-  node("div", { class: "card wide", tabindex: "0", role: "region", "aria-label": "What grew most in the last hour" },
-    node("table", {}, node("thead", {}, node("tr", {}, ["Keys that begin with", "Growth", "Written"].map(title => node("th", { scope: "col" }, title)))),
-      node("tbody", {}, all.map(one => node("tr", {}, node("td", { class: "key" }, one.prefix ? node("code", {}, one.prefix) : "anything without a /"),
+const growth = ({ prefixes: all, prefixesNotice: notice }) => all && all.length ? [node("h2", {}, "Key prefix growth, last hour"),
+  node("div", { class: "card wide", tabindex: "0", role: "region", "aria-label": "Key prefix growth, last hour" },
+    node("table", {}, node("thead", {}, node("tr", {}, ["Key prefix", "Growth", "Written"].map(title => node("th", { scope: "col" }, title)))),
+      node("tbody", {}, all.map(one => node("tr", {}, node("td", { class: "key" }, one.prefix ? node("code", {}, one.prefix) : "keys without a /"),
         node("td", { class: "number" }, signed(one.growthBytes)),
         node("td", { class: "number" }, bytes(one.writtenBytes), node("progress", { value: one.writtenBytes, max: Math.max(...all.map(other => other.writtenBytes)),
           "aria-hidden": "true" })))))))] : notice ? [node("p", { class: "quiet" }, notice)] : [];
 
-const audit = ({ audit: records }) => records.length ? [node("h2", {}, "What was done last"), node("div", { class: "card wide log", tabindex: "0", role: "region", "aria-label": "What was done last" },
-  node("table", {}, node("thead", {}, node("tr", {}, ["When", "Where", "Who", "What", "Outcome"].map(title => node("th", { scope: "col" }, title)))),
+const audit = ({ audit: records }) => records.length ? [node("h2", {}, "Audit log"), node("div", { class: "card wide log", tabindex: "0", role: "region", "aria-label": "Audit log" },
+  node("table", {}, node("thead", {}, node("tr", {}, ["Time", "Host", "User", "Step", "Result"].map(title => node("th", { scope: "col" }, title)))),
     node("tbody", {}, records.slice().reverse().map(one => node("tr", {}, node("td", { class: "time" }, moment(one.time)), node("td", {}, one.host || ""),
       node("td", {}, one.who || ""), node("td", { class: "what" }, words(one.step) + (one.phase === "failed" ? " (failed)" : "")), node("td", { class: "long" }, one.result || ""))))))] : [];
 
 const notes = ({ status, backupAge }) => {
   const all = [...status.drift, ...status.notes];
   if (backupAge !== undefined) all.unshift(`the last verified backup is ${age(backupAge)} old`);
-  return all.length ? [node("h2", {}, "Good to know"), node("ul", { class: "plain" }, all.map(note => node("li", {}, sentence(note))))] : [];
+  return all.length ? [node("h2", {}, "Notes"), node("ul", { class: "plain" }, all.map(note => node("li", {}, sentence(note))))] : [];
 };
 
 // Only changed parts are drawn again, so that screen readers and selections are not disturbed.
@@ -225,7 +225,7 @@ on("point", points => keep(points, false));
 events.addEventListener("alive", alive);
 setInterval(() => {
   if (Date.now() - heard < 25000 && events.readyState !== EventSource.CLOSED) return;
-  lost.textContent = `Nothing has been heard since ${clock(heard / 1000)}, so this page is out of date. The program that serves it has ended or cannot be reached.`;
+  lost.textContent = `No updates since ${clock(heard / 1000)}, so this page is out of date. The process that serves it has stopped or is unreachable.`;
   lost.hidden = false;
   if (events.readyState === EventSource.CLOSED) location.reload();
 }, 2000);

@@ -25,11 +25,11 @@ package enum HostFiles {
     /// In the unit's LogsDirectory.
     package static func accessLog(_ cluster: String) -> String { "/var/log/covey/\(cluster)/access.log" }
 
-    /// In a folder of the unit's own, beside all data: whoever puts back an old copy of that does not put back this.
+    /// The ack watermark file. It is outside the data directory, so that restoring an old copy of the data does not roll it back.
     package static func promises(_ cluster: String) -> String { "/var/lib/covey-watermarks/\(cluster)/watermark" }
 
-    /// `program`: the link to the program, on hosts with version slots. `admission`: the list of clients that are admitted while
-    /// the cluster is being made. `own`: settings of this host alone.
+    /// `program`: the symlink to the binary, on hosts with version slots. `admission`: the list of clients that are admitted during
+    /// bootstrap. `own`: this host's local overrides.
     package static func all(
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, program: String? = nil, admission: String? = nil,
         hasRevocations: Bool = false, own: [OwnSetting] = [], names: UpstreamNames = .experimental
@@ -56,7 +56,7 @@ package enum HostFiles {
         [inventory.dataDirectory] + (inventory.walDirectory.map { [$0] } ?? [])
     }
 
-    /// The default folder is the unit's StateDirectory. Any other must be created, and the unit needs permission to use it.
+    /// The default directory is the unit's StateDirectory. Any other must be created, and the unit needs permission to use it.
     private static func ownFolders(_ inventory: Inventory) -> [String] {
         places(inventory).filter { $0 != "/var/lib/covey/\(inventory.name)" }
     }
@@ -74,7 +74,7 @@ package enum HostFiles {
     private static func dropInText(_ inventory: Inventory, program: String?) -> String {
         var out = "[Unit]\n"
         let places = places(inventory)
-        // If the disk were not mounted, the member would begin with an empty folder on another disk.
+        // If the disk were not mounted, the member would begin with an empty directory on another disk.
         out += "RequiresMountsFor=\(places.joined(separator: " "))\n"
         out += "\n[Service]\n"
         let others = ownFolders(inventory)

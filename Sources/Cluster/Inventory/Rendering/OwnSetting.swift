@@ -1,5 +1,5 @@
-// A setting that applies only to one host's server and is not in the inventory. People write such settings into
-// /etc/covey/NAME/server.d/*.yaml, in the language of the server's configuration file. Covey never overwrites them.
+// A local override: a server setting for one host that is not in the inventory. Users put these in /etc/covey/NAME/server.d/*.yaml, in the
+// format of the server's configuration file. Covey never overwrites them.
 
 package struct OwnSetting: Sendable, Equatable {
     /// The name of the file with the setting.
@@ -50,13 +50,13 @@ package struct OwnSetting: Sendable, Equatable {
         let name = section.isEmpty ? key : "\(section).\(key)"
         if isOfTheInventory(section, key) {
             throw Refusal(
-                description: "\(file):\(value.place.line): \(name) distinguishes members or says how they are reached; set it in "
+                description: "\(file):\(value.place.line): \(name) affects the member's identity or addresses; set it in "
                     + "the inventory, not here")
         }
         return OwnSetting(file: file, section: section, key: key, yaml: try yaml(file, name, value))
     }
 
-    /// Settings on which the agent, the other members or certificates depend. Only the inventory may decide about them.
+    /// Settings on which the agent, the other members or certificates depend. Only the inventory may set them.
     private static func isOfTheInventory(_ section: String, _ key: String) -> Bool {
         if section.hasSuffix("-transport-security") {
             return ["cert-file", "key-file", "trusted-ca-file", "client-cert-auth", "auto-tls"].contains(key)
@@ -73,7 +73,7 @@ package struct OwnSetting: Sendable, Equatable {
             for item in items { texts.append(try yaml(file, name, item)) }
             return "[" + texts.joined(separator: ", ") + "]"
         case .mapping:
-            throw Refusal(description: "\(file):\(value.place.line): \(name) has groups inside a group; a server has no such setting")
+            throw Refusal(description: "\(file):\(value.place.line): \(name) is nested too deeply; the server has no such setting")
         }
     }
 }

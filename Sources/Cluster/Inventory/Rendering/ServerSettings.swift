@@ -29,7 +29,7 @@ package struct MemberIdentity: Sendable, Equatable {
         self.memberID = memberID
     }
 
-    /// The identity of members of an existing cluster, as far as the inventory alone can tell. It never creates a cluster.
+    /// The identity of members of an existing cluster, derived from the inventory alone. It never bootstraps a cluster.
     package static func existing(_ inventory: Inventory) -> MemberIdentity {
         MemberIdentity(state: .existing, token: "", members: inventory.voters.map { ($0.name, $0.peerURL) })
     }
@@ -43,19 +43,19 @@ package struct MemberIdentity: Sendable, Equatable {
     }
 }
 
-/// The folders of one member.
+/// The directories of one member.
 package struct MemberFolders: Sendable, Equatable {
     package var data: String
     package var wal: String?
-    /// The folder with the certificates. `CertificateFiles` has the names of the files.
+    /// The directory with the certificates. `CertificateFiles` has the names of the files.
     package var tls: String
-    /// The file that lists who is admitted while the cluster is being created; nil to admit everybody.
+    /// The file that lists the clients admitted during bootstrap; nil to admit all.
     package var admission: String?
-    /// The folder in which an agent keeps the lists of revoked certificates; nil without an agent.
+    /// The directory in which an agent keeps the lists of revoked certificates; nil without an agent.
     package var revocations: String?
-    /// The file that records what the member has acknowledged; nil for none. It must not be in the data folder.
+    /// The ack watermark file; nil for none. It must not be in the data directory.
     package var promises: String?
-    /// Who asked for which keys, where the inventory wants that in a file.
+    /// The path of the access log, if the inventory directs it to a file.
     package var accessLog: String?
 
     package init(
@@ -72,7 +72,7 @@ package struct MemberFolders: Sendable, Equatable {
     }
 }
 
-/// The names of certificate files in a member's TLS folder.
+/// The names of certificate files in a member's TLS directory.
 package enum CertificateFiles {
     package static let clientCA = "client-ca.crt"
     package static let peerCA = "peer-ca.crt"
@@ -80,12 +80,12 @@ package enum CertificateFiles {
     package static let serverKey = "server.key"
     package static let peer = "peer.crt"
     package static let peerKey = "peer.key"
-    /// These are in a different folder, so that they remain when certificates are renewed.
+    /// These are in a different directory, so that they remain when certificates are renewed.
     package static let revokedClients = "revoked-clients.crl"
     package static let revokedPeers = "revoked-peers.crl"
 }
 
-/// How upstream's server calls the newer ones of its settings.
+/// How upstream etcd names its newer flags.
 package enum UpstreamNames: Sendable {
     /// `experimental-corrupt-check-time`, in 3.4 and 3.5.
     case experimental
@@ -121,10 +121,10 @@ package struct ServerSettings: Sendable, Equatable {
     }
 
     package var entries: [Entry] = []
-    /// Settings of this host alone. Each replaces an entry with the same name.
+    /// This host's local overrides. Each replaces the entry with the same name.
     package var own: [OwnSetting] = []
 
-    /// `names`: for upstream's server.
+    /// `names`: used only for upstream etcd.
     package init(
         _ inventory: Inventory, _ host: Inventory.Host, _ identity: MemberIdentity, _ folders: MemberFolders,
         names: UpstreamNames = .experimental
@@ -163,8 +163,8 @@ package struct ServerSettings: Sendable, Equatable {
         }
     }
 
-    /// Reduces the flags to those that etcd knows. For 3.4 and 3.5 newer names become the older ones, and unknown flags are dropped.
-    /// The checks of the inventory tell the user about those.
+    /// Reduces the flags to those that etcd knows. For 3.4 and 3.5, newer names become the older ones and unknown flags are dropped.
+    /// Inventory validation warns about those.
     private mutating func speakUpstream(_ names: UpstreamNames) {
         entries = entries.compactMap { entry in
             switch entry.flag {
@@ -181,7 +181,7 @@ package struct ServerSettings: Sendable, Equatable {
             default: entry
             }
         }
-        // The other logger of 3.4 knows neither levels nor outputs.
+        // The default logger of 3.4 supports neither log levels nor outputs.
         set("logger", "zap")
         // With a configuration file, 3.4 disables the gateway unless it is requested.
         set("enable-grpc-gateway", true)
@@ -242,7 +242,7 @@ package struct ServerSettings: Sendable, Equatable {
     }
     private mutating func set(_ flag: String, _ value: Bool) { entries.append(Entry(flag: flag, value: .bool(value))) }
 
-    // MARK: Written out
+    // MARK: Output
 
     package var commandLine: [String] { entries.map { "--\($0.flag)=\($0.value.text)" } }
 
@@ -299,8 +299,7 @@ package struct ServerSettings: Sendable, Equatable {
     }
 }
 
-/// A name is resolved by the one who connects; the member listens on every address then, and its certificate and firewall
-/// say who may.
+/// A host name is resolved by whoever connects, so the member then listens on all addresses and relies on TLS and the firewall.
 private func listenable(_ address: String) -> String {
     AddressText.isIP(address) ? address : address == "localhost" ? "127.0.0.1" : "0.0.0.0"
 }

@@ -1,11 +1,11 @@
 // Renders the systemd units, which are the same on every host and for every cluster; `Units/` in the source tree holds the result.
 // The instance of a template is the cluster's name. What differs between clusters is in drop-ins, see HostFiles.
 //
-// Hardening: the server needs its folder and the network, and nothing else of the machine. Where a directive is not obvious, a
+// Hardening: the server needs its directory and the network, and nothing else of the machine. Where a directive is not obvious, a
 // comment says why it is there or why it is missing.
 
 package enum UnitFiles {
-    /// The path below the package's folder for units, and the text of each file.
+    /// The path below the package's directory for units, and the text of each file.
     package static let all: [RenderedFile] = [
         RenderedFile(path: "systemd/covey-server@.service", text: server),
         RenderedFile(path: "systemd/covey-agent.service", text: agent),
@@ -24,7 +24,7 @@ package enum UnitFiles {
         Documentation=man:covey-server(8)
         Wants=network-online.target time-sync.target
         After=network-online.target time-sync.target
-        # A member that cannot start is tried again for ever, because the cluster needs it.
+        # A member that cannot start is retried forever, because the cluster needs it.
         StartLimitIntervalSec=0
         AssertPathExists=/etc/covey/%i/server.yaml
 
@@ -35,10 +35,10 @@ package enum UnitFiles {
         User=covey
         Group=covey
         Slice=covey.slice
-        # In the second folder the member notes what it has acknowledged: see --ack-watermark-file.
+        # In the second directory the member stores its ack watermark: see --ack-watermark-file.
         StateDirectory=covey/%i covey-watermarks/%i
         StateDirectoryMode=0700
-        # For the access log, if the inventory wants one.
+        # For the access log, if the inventory enables it.
         LogsDirectory=covey/%i
         LogsDirectoryMode=0700
         UMask=0077
@@ -47,10 +47,10 @@ package enum UnitFiles {
         TimeoutStopSec=90
         Restart=on-failure
         RestartSec=5
-        # A member that was removed from its cluster exits with 0, even before it is ready, and must stay away. A member whose data
+        # A member that was removed from its cluster exits with 0, even before it is ready, and must stay down. A member whose data
         # belongs to another member exits with 78; only a person can correct that.
         RestartPreventExitStatus=0 78
-        # A member whose loop hangs serves nobody but keeps its clients waiting, so the cluster is better off without it.
+        # A member whose event loop hangs keeps its clients waiting, so the watchdog restarts it.
         WatchdogSec=60
         TimeoutAbortSec=10
         OOMScoreAdjust=-900
@@ -71,7 +71,7 @@ package enum UnitFiles {
         """
 
     static let agent = """
-        # The agent keeps this host as the inventories of its clusters describe it.
+        # The agent reconciles this host with the inventories of its clusters.
         [Unit]
         Description=Covey cluster agent
         Documentation=man:covey-agent(8)
@@ -93,7 +93,7 @@ package enum UnitFiles {
         StateDirectoryMode=0700
         UMask=0022
         ReadWritePaths=/etc/covey /var/lib/covey -/var/lib/covey-backup -/etc/systemd/system -/etc/tmpfiles.d -/etc/kubernetes
-        # Of members that `covey adopt` has found, in the usual place.
+        # The usual data directory of members adopted with `covey adopt`.
         ReadWritePaths=-/var/lib/etcd
         WatchdogSec=60
         Restart=on-failure
@@ -153,13 +153,13 @@ package enum UnitFiles {
 
     static let healthTimer = """
         [Unit]
-        Description=Look at the health of cluster %i
+        Description=Check the health of cluster %i
         Documentation=man:covey-status(1)
 
         [Timer]
         OnActiveSec=60
         OnUnitActiveSec=60
-        # Keeps the hosts from all asking in the same second.
+        # Keeps the hosts from all checking in the same second.
         RandomizedDelaySec=10
         AccuracySec=1
 
@@ -169,7 +169,7 @@ package enum UnitFiles {
         """
 
     static let backup = """
-        # Takes the backups of one cluster on the host whose turn it is, and stands by on the others. The agent starts it.
+        # Takes the backups of one cluster on the elected host, and stands by on the others. The agent starts it.
         [Unit]
         Description=Backups of cluster %i
         Documentation=man:covey-backup(1)
@@ -184,7 +184,7 @@ package enum UnitFiles {
         User=covey
         Group=covey
         Slice=covey.slice
-        # The folder for a copy of the store, and for a member that is started on that copy.
+        # The directory for snapshot copies and test restores.
         StateDirectory=covey-backup/%i
         StateDirectoryMode=0700
         UMask=0077
@@ -200,7 +200,7 @@ package enum UnitFiles {
         Environment=LIBDISPATCH_LOG=NO
 
         \(hardening)
-        # Backups may go to any folder that belongs to this user.
+        # Backups may go to any directory that belongs to this user.
         ProtectSystem=full
         RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
         ProcSubset=pid
@@ -210,7 +210,7 @@ package enum UnitFiles {
         """
 
     static let slice = """
-        # All of Covey's services. They come before other programs when processor time or disk bandwidth is short.
+        # All of Covey's services. They take priority over other processes when CPU time or disk bandwidth is short.
         [Unit]
         Description=Key-value clusters
         Before=slices.target

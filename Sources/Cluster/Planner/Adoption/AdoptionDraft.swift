@@ -1,5 +1,5 @@
-// From a running cluster of etcd to the inventory that describes it as it is: what members say of each other, and what each host tells of
-// its server. What cannot be told is said, with what to write; what would not be true of a cluster under care is a refusal.
+// Generates an inventory for a running etcd cluster from its member list and from the etcd process on each host. It also reports what could
+// not be discovered, and which configurations Covey cannot manage.
 
 import CLI
 import Inventory
@@ -10,9 +10,9 @@ package struct AdoptionDraft: Sendable, Equatable {
         package var peerURLs: [String]
         package var clientURLs: [String]
         package var isLearner: Bool
-        /// Nil: nobody could look at it.
+        /// Nil if the host could not be inspected.
         package var process: EtcdProcess?
-        /// Why not.
+        /// Why the host could not be inspected.
         package var problem: String
 
         package init(
@@ -28,7 +28,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         }
 
         var settings: [String: String] { process?.settings ?? [:] }
-        /// The service to watch it by.
+        /// The systemd service through which the agent monitors the member.
         var unit: String? {
             switch process?.keeper {
             case .unit(let unit): unit
@@ -37,52 +37,51 @@ package struct AdoptionDraft: Sendable, Equatable {
             case nil: nil
             }
         }
-        /// Where others reach it.
+        /// The host part of the peer URL.
         package var address: String { peerURLs.first.flatMap(url)?.host ?? "" }
-        /// Where clients reach it at that address.
+        /// The client URL with the same host as the peer URL.
         fileprivate var client: MemberURL? { clientURLs.compactMap(url).first { $0.host == address } }
     }
 
-    /// The inventory.
+    /// The generated inventory, as YAML.
     package private(set) var text = ""
-    /// What an agent cannot take care of, and why; none: the cluster can be adopted.
+    /// Problems that prevent adoption; empty if the cluster can be adopted.
     package private(set) var refusals: [String] = []
-    /// What could not be found out, and how to tell it.
+    /// Facts that could not be discovered, with advice on how to supply them.
     package private(set) var unknown: [String] = []
-    /// What is so, has no place in an inventory, and counts again when Covey runs the member.
+    /// Settings that an inventory cannot express, and that matter once Covey runs the member.
     package private(set) var remarks: [String] = []
-    /// Certificates by host: the name agents look for, and where the file is.
+    /// By host: the certificate file names that agents expect, mapped to the existing paths.
     package private(set) var certificates: [String: [String: String]] = [:]
 
-    /// Whether members speak TLS with clients, and with each other.
+    /// Whether client traffic and peer traffic use TLS.
     package private(set) var clientsUseTLS = true
     package private(set) var peersUseTLS = true
 
     private let members: [Member]
     private let cluster: String
 
-    /// On each host: links to the certificates its server uses.
+    /// The directory on each host that holds symlinks to the server's certificates.
     package static func folder(_ cluster: String) -> String { "/etc/covey/\(cluster)/given" }
 
     package init(_ cluster: String, _ members: [Member]) {
         self.cluster = cluster
         self.members = members.sorted { $0.name < $1.name }
         clientsUseTLS = speakTLS("clients") { $0.client?.usesTLS }
-        peersUseTLS = speakTLS("each other") { $0.peerURLs.first.flatMap(url)?.usesTLS }
+        peersUseTLS = speakTLS("peers") { $0.peerURLs.first.flatMap(url)?.usesTLS }
         for member in self.members { judge(member) }
         if Set(members.map(\.name)).count < members.count {
-            refusals.append("members share a name; start each with a --name of its own")
+            refusals.append("member names are not unique; give each member a different --name")
         }
         text = inventory()
     }
 
-    /// An inventory has one answer for all members.
+    /// An inventory has a single TLS setting for all members, so mixed use prevents adoption.
     private mutating func speakTLS(_ whom: String, _ usesTLS: (Member) -> Bool?) -> Bool {
         let open = members.filter { usesTLS($0) == false }.map(\.name)
         guard !open.isEmpty, let other = members.first(where: { usesTLS($0) == true }) else { return open.isEmpty }
         refusals.append(
-            "\(open.joined(separator: ", ")) and \(other.name) do not speak with \(whom) in the same way, one without TLS and one with it; "
-                + "have all members do the same first")
+            "TLS for \(whom) is off on \(open.joined(separator: ", ")) and on for \(other.name); configure all members alike first")
         return true
     }
 
@@ -98,18 +97,21 @@ package struct AdoptionDraft: Sendable, Equatable {
         addresses(member)
         guard let process = member.process else {
             unknown.append(
-                "\(name): \(member.problem). Its unit, data directory and certificates are unknown: see --remote-shell")
+                "\(name): \(member.problem). Its unit, data directory and certificates cannot be discovered without access to the "
+                    + "host: see --remote-shell"
+            )
             return
         }
         if !process.problem.isEmpty { unknown.append("\(name): \(process.problem)") }
         if let unit = member.unit {
             if Inventory.Host.sharedUnits.contains(unit) {
                 remarks.append(
-                    "\(name) is run by \(unit), which runs more than it. Its health, certificates and backups are looked after; it is not "
-                        + "stopped. To walk it onto Covey: docs/kubernetes.md, Moving in")
+                    "\(name) is run by \(unit), which also runs other software. Covey monitors its health, certificates and backups, "
+                        + "but never stops it. To migrate it to Covey: docs/kubernetes.md, Moving in"
+                )
             }
         } else if case .other(let what) = process.keeper {
-            refusals.append("\(name) is run by \(what), and not by a service: give it one that starts it with the host")
+            refusals.append("\(name) is run by \(what), not by a systemd service; create a service that starts it at boot")
         }
         files(member)
         remark(member)
@@ -119,20 +121,21 @@ package struct AdoptionDraft: Sendable, Equatable {
         let peers = member.peerURLs.compactMap(url)
         let clients = member.clientURLs.compactMap(url)
         if peers.count != 1 {
-            refusals.append("\(member.name) has \(peers.count) URLs for peers; one is wanted: etcdctl member update")
+            refusals.append("\(member.name) has \(peers.count) peer URLs; exactly one is required: etcdctl member update")
         }
         if let peer = peers.first, member.client == nil {
             refusals.append(
-                "\(member.name) is \(peer.host) for peers and \(clients.map(\.host).joined(separator: ", ")) for clients; there can be one "
-                    + "address for both: advertise that one to clients, too (--advertise-client-urls)")
+                "\(member.name) advertises \(peer.host) to peers but \(clients.map(\.host).joined(separator: ", ")) to clients; Covey "
+                    + "needs one address for both, so also advertise the peer address to clients (--advertise-client-urls)"
+            )
         }
     }
 
-    /// What agents call it, and by which flag the server knows it.
+    /// The file name that agents expect, and the etcd flags that may give its path.
     private static let files: [(name: String, flags: [String])] = [
         ("server.crt", ["cert-file"]), ("server.key", ["key-file"]), ("client-ca.crt", ["trusted-ca-file"]),
         ("peer.crt", ["peer-cert-file"]), ("peer.key", ["peer-key-file"]), ("peer-ca.crt", ["peer-trusted-ca-file"]),
-        // What the server shows when it asks itself is a client's certificate as well.
+        // etcd uses its server certificate as a client certificate for calls to itself, so agents can too.
         ("client.crt", ["client-cert-file", "cert-file"]), ("client.key", ["client-key-file", "key-file"]),
     ]
 
@@ -142,20 +145,20 @@ package struct AdoptionDraft: Sendable, Equatable {
         for (name, flags) in Self.files where name.hasPrefix("peer") ? peersUseTLS : clientsUseTLS {
             guard let path = flags.lazy.compactMap({ settings[$0] }).first(where: { !$0.isEmpty }) else {
                 if !["client.crt", "client.key"].contains(name) {
-                    refusals.append("\(member.name) speaks TLS and has no --\(flags[0]): who has TLS is known by a certificate here")
+                    refusals.append("\(member.name) uses TLS without --\(flags[0]); Covey requires mutual TLS when TLS is on")
                 }
                 continue
             }
             if path.hasPrefix("/") {
                 found[name] = path
             } else {
-                refusals.append("\(member.name): --\(flags[0])=\(path) is no path from the root; agents cannot find it")
+                refusals.append("\(member.name): --\(flags[0])=\(path) is not an absolute path, so the agent cannot find the file")
             }
         }
         certificates[member.name] = found
     }
 
-    /// What an inventory says in its own words, what is the cluster's history, and what says how the process is looked at.
+    /// Flags that need no remark: the inventory covers them, or they only concern bootstrap, logging or metrics.
     private static let known: Set<String> = [
         "name", "data-dir", "wal-dir", "listen-peer-urls", "listen-client-urls", "listen-metrics-urls", "advertise-client-urls",
         "initial-advertise-peer-urls", "initial-cluster", "initial-cluster-state", "initial-cluster-token", "config-file", "cert-file",
@@ -173,28 +176,29 @@ package struct AdoptionDraft: Sendable, Equatable {
         let others = member.settings.filter { !Self.known.contains($0.key) }.keys.sorted()
         guard !others.isEmpty else { return }
         remarks.append(
-            "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). That counts as long as its own unit runs it; for "
-                + "Covey's server write it to /etc/covey/\(cluster)/server.d/own.yaml on the host")
+            "\(member.name) also has \(others.map { "--" + $0 }.joined(separator: ", ")). These flags apply only under its current "
+                + "unit; before migrating to Covey, add them to /etc/covey/\(cluster)/server.d/own.yaml on the host"
+        )
     }
 
     // MARK: The inventory
 
-    /// What all of them have; an inventory has one for the cluster.
+    /// The value of a flag that all members should share, because an inventory has one value per cluster.
     private mutating func common(_ flag: String, _ isRefused: Bool = false) -> String? {
         let found = members.filter { $0.process != nil }.map { ($0.name, $0.settings[flag] ?? "") }
         guard Set(found.map(\.1)).count > 1 else { return found.first.flatMap { $0.1.isEmpty ? nil : $0.1 } }
         let list = found.map { "\($0) \($1.isEmpty ? "none" : $1)" }.joined(separator: ", ")
         if isRefused {
-            refusals.append("members have different values of --\(flag) (\(list)), and an inventory has one for all")
+            refusals.append("members have different values of --\(flag) (\(list)), but an inventory allows only one")
         } else {
-            remarks.append("members have different values of --\(flag): \(list); the inventory has the first")
+            remarks.append("members have different values of --\(flag): \(list); the inventory uses the first")
         }
         return found.lazy.map(\.1).first { !$0.isEmpty }
     }
 
     private mutating func inventory() -> String {
         var out = """
-            # As `covey adopt` found it. The members keep the settings of their own units until `covey migrate --to covey`.
+            # Generated by `covey adopt`. The members keep the settings of their existing units until `covey migrate --to covey`.
             metadata: {name: \(cluster)}
             spec:
 
@@ -204,8 +208,8 @@ package struct AdoptionDraft: Sendable, Equatable {
         out += storage() + tuning()
         if listensElsewhere { out += "  network: {listen: 0.0.0.0}\n" }
         let leaves = "{mode: leaves, folder: \(Self.folder(cluster))}"
-        // What is not encrypted is to be seen by everybody who opens the file.
-        let open = "{mode: none}  # not encrypted, as it was found"
+        // Make unencrypted traffic obvious to anyone who reads the file.
+        let open = "{mode: none}  # not encrypted in the adopted cluster"
         out += "  tls:\n    clientCA: \(clientsUseTLS ? leaves : open)\n    peerCA: \(peersUseTLS ? leaves : open)\n"
         if members.count.isMultiple(of: 2) { out += "  policy: {evenVoters: true}\n" }
         out += "  hosts:\n"
@@ -220,7 +224,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         if let data = common("data-dir", true) {
             entries.insert("dataDir: \(quoted(data))", at: 0)
         } else if members.contains(where: { $0.process != nil }) {
-            refusals.append("no --data-dir is set: the data is where the service happens to be started; set it")
+            refusals.append("--data-dir is not set, so the data's location depends on the service's working directory; set it")
         }
         return "  storage: {\(entries.joined(separator: ", "))}\n"
     }
@@ -240,7 +244,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         return "  tuning: {\(entries.joined(separator: ", "))}\n"
     }
 
-    /// etcd keeps everything unless it is told; a number alone is hours.
+    /// etcd does not compact by default. A periodic retention without a unit is in hours.
     private mutating func compaction() -> String {
         let mode = common("auto-compaction-mode") ?? "periodic"
         guard let kept = common("auto-compaction-retention"), kept != "0" else { return "{mode: 'off'}" }
@@ -248,7 +252,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         return "{mode: \(mode), retention: \(mode == "periodic" && isNumber ? kept + "h" : quoted(kept))}"
     }
 
-    /// On more than the host's own address: clients may come by any of them.
+    /// Whether any member also listens for clients on an address other than its own.
     private var listensElsewhere: Bool {
         members.contains { member in
             (member.settings["listen-client-urls"] ?? "").split(separator: ",").compactMap { url(String($0)) }
@@ -268,7 +272,7 @@ package struct AdoptionDraft: Sendable, Equatable {
         return "{\(entries.joined(separator: ", "))}"
     }
 
-    /// What others have written is text, whatever YAML would make of it.
+    /// Quotes a discovered value so that YAML cannot interpret it as anything but a string.
     private func quoted(_ text: String) -> String {
         let isPlain = text.utf8.allSatisfy { byte in
             switch byte {
@@ -280,5 +284,5 @@ package struct AdoptionDraft: Sendable, Equatable {
     }
 }
 
-/// What is no URL is nothing to compare.
+/// Nil for an invalid URL, which callers ignore.
 private func url(_ text: String) -> MemberURL? { try? URLList.parseOne(text) }

@@ -1,35 +1,34 @@
-// A running server of etcd, by what it was started with: its words, its variables and its file of settings. A unit or a manifest only
-// says what the next start would be.
+// A running etcd server, described by its arguments, environment and configuration file. Its unit or pod manifest is not used, because that
+// only describes the next start. Precedence, as in etcd:
 //
-//     etcd --config-file F      F alone counts
-//     etcd --name a             else flags, and behind them ETCD_NAME=b
+// With `--config-file`, only the file counts. Otherwise flags override `ETCD_*` variables.
 
 import JSON
 import Primitives
 
 package struct EtcdProcess: Sendable, Equatable {
-    /// Who started it, and can stop it.
+    /// What supervises the process.
     package enum Keeper: Sendable, Equatable {
-        /// A service of systemd that is this server and nothing else.
+        /// A systemd service that runs only this server.
         case unit(String)
         /// A static pod of the kubelet.
         case pod
-        /// Something that runs more than this server, or is no service: `k0scontroller.service`.
+        /// A service that also runs other software (`k0scontroller.service`), or no service at all.
         case other(String)
     }
 
     package var program: String
-    /// Without the program's own name.
+    /// The arguments, without the executable's name.
     package var arguments: [String]
-    /// `ETCD_NAME=kv1`: those variables only.
+    /// Only the `ETCD_*` variables: `ETCD_NAME=kv1`.
     package var environment: [String]
-    /// Of its file, by path: `client-transport-security.cert-file`. Nil: there is none.
+    /// The settings in the configuration file, by path (`client-transport-security.cert-file`); nil if there is no file.
     package var file: [String: String]?
     /// Lines of /proc/PID/cgroup.
     package var controlGroups: [String]
-    /// Its parent is process 1: it is what its service runs.
+    /// Whether its parent is PID 1, which makes it the main process of its service.
     package var isMain: Bool
-    /// Why something of it could not be read; empty: all was.
+    /// Why some details could not be read; empty if all could.
     package var problem = ""
 
     package init(
@@ -45,9 +44,9 @@ package struct EtcdProcess: Sendable, Equatable {
         self.problem = problem
     }
 
-    // MARK: What it was told
+    // MARK: Settings
 
-    /// By flag, without dashes.
+    /// The effective settings, by flag name without leading dashes.
     package var settings: [String: String] {
         if let file {
             return Dictionary(file.map { (Self.flag($0.key), $0.value) }, uniquingKeysWith: { first, _ in first })
@@ -56,13 +55,13 @@ package struct EtcdProcess: Sendable, Equatable {
         for line in environment {
             guard let equals = line.firstIndex(of: "="), line.hasPrefix("ETCD_") else { continue }
             let name = line[..<equals].dropFirst(5).lowercased().replacing("_", with: "-")
-            // Empty is not set, for etcd as well.
+            // Like etcd, treat an empty variable as unset.
             if line.index(after: equals) != line.endIndex { found[name] = String(line[line.index(after: equals)...]) }
         }
         return found.merging(flags) { _, flag in flag }
     }
 
-    /// The path of its file of settings.
+    /// The path of the configuration file.
     package var filePath: String? {
         flags["config-file"] ?? environment.first { $0.hasPrefix("ETCD_CONFIG_FILE=") }.map { String($0.dropFirst(17)) }
     }
@@ -96,7 +95,7 @@ package struct EtcdProcess: Sendable, Equatable {
         }
     }
 
-    // MARK: Who runs it
+    // MARK: Supervisor
 
     package var keeper: Keeper {
         let paths = controlGroups.compactMap { $0.split(separator: ":", maxSplits: 2, omittingEmptySubsequences: false).last }
@@ -110,7 +109,7 @@ package struct EtcdProcess: Sendable, Equatable {
         return .other("no service")
     }
 
-    // MARK: As it comes from a host
+    // MARK: JSON
 
     package var json: JSONValue {
         var members: [JSONValue.Member] = [

@@ -4,7 +4,7 @@ import Inventory
 /// after it has expired.
 package enum AgentIdentity {
     package static let lifetime: Int64 = 365 * 86_400
-    /// The kind of certificate in requests and answers, beside `server`, `peer` and `client`.
+    /// The certificate kind in requests and responses, alongside `server`, `peer` and `client`.
     package static let name = "agent"
 
     package static func commonName(_ host: String) -> String { "agent:\(host)" }
@@ -17,13 +17,13 @@ package enum AgentIdentity {
 
     /// The advice for an expired identity, which can no longer be renewed over its own connection.
     package static func wayBack(_ host: String) -> String {
-        "give it a new one: covey enroll \(host) (ssh), or covey enroll --token \(host)"
+        "enroll the host again: covey enroll \(host) (ssh), or covey enroll --token \(host)"
     }
 }
 
 extension AgentIdentity {
     /// The message for an expired identity.
     package static func ended(_ host: String, _ end: Int64) -> String {
-        "its agent's identity expired on \(UTCTime.text(end)); \(wayBack(host))"
+        "agent certificate expired on \(UTCTime.text(end)); \(wayBack(host))"
     }
 }

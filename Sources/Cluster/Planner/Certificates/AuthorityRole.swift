@@ -1,10 +1,9 @@
-// The authorities that a host may hold to issue certificates in the operator's name: for members, and for the agents themselves. A
-// host that holds one for members also holds the one for agents, so that wherever members' certificates are renewed automatically,
-// agents' are too.
+// The intermediate CAs that a host may hold: for member certificates, and for agent certificates. A host that holds one for members also
+// holds the one for agents, so both kinds renew automatically.
 //
-// Agents accept each other's certificates from a holder. An operator's certificate must come from the authority itself, which never
-// leaves the operator's machine, so somebody who breaks into a holder does not become an operator. Nor do they become a user of the
-// store: a held authority can certify only hosts (Certificate.hostUnit), which are not users.
+// Agents accept each other's certificates from an intermediate CA. An operator's certificate must come from the root CA, whose key never
+// leaves the operator's machine, so compromising an issuer host does not grant operator rights. Nor does it grant access as an etcd user:
+// an intermediate CA can certify only hosts (Certificate.hostUnit).
 
 import Inventory
 
@@ -15,10 +14,10 @@ package enum AuthorityRole: String, Sendable, CaseIterable {
         self == .client ? inventory.clientCA : inventory.peerCA
     }
 
-    /// Those that a cluster has: for a side without TLS there is none.
+    /// The roles for which the cluster has a CA. A role without TLS has none.
     package static func inUse(_ inventory: Inventory) -> [AuthorityRole] { allCases.filter { !$0.settings(inventory).isNone } }
 
-    /// The name of the bundle in a folder of certificates.
+    /// The file name of the CA bundle in a certificate directory.
     package var bundle: String { "\(rawValue)-ca.crt" }
 }
 
@@ -27,10 +26,10 @@ package enum HeldAuthority: String, Sendable, CaseIterable {
 
     package init(_ role: AuthorityRole) { self = role == .client ? .client : .peer }
 
-    /// The problem of authorities made by an earlier version: whoever has the key can create users of the store.
+    /// Describes an intermediate CA from an earlier version that lacks name constraints: its key can impersonate etcd users.
     package static let unconfined = "may certify any name"
 
-    /// The hosts that hold this authority, in the order in which they are asked.
+    /// The hosts that hold this intermediate CA, in the order in which they are tried.
     package func holders(_ inventory: Inventory) -> [String] {
         switch self {
         case .client: return inventory.clientCA.holders

@@ -1,4 +1,4 @@
-/// What people are told about a host's certificates before they expire.
+/// The expiry warning for a host's certificates.
 package struct CertificateNews: Sendable, Equatable {
     package enum Level: Int, Sendable, Comparable {
         case good, warn, fail
@@ -27,7 +27,7 @@ package struct CertificateNews: Sendable, Equatable {
             level = .warn
         case .ending, .expired: level = .fail
         }
-        let left = worst.left > 0 ? "valid for \(Self.span(worst.left)) more" : "expired"
+        let left = worst.left > 0 ? "expires in \(Self.span(worst.left))" : "expired"
         text = "certificate \(worst.name) \(left)" + (failure.map { ", renewal failed (\($0))" } ?? "") + ", \(remedy)"
     }
 
@@ -41,6 +41,6 @@ package struct CertificateNews: Sendable, Equatable {
 extension CertificateNews {
     /// What to do about an expiring certificate that Covey does not issue itself.
     package static func remedy(_ kind: String, _ folder: String, _ host: String) -> String {
-        "have a new one made, and put it at \(folder)/\(kind).crt and .key on \(host); the agent finds it there"
+        "issue a new certificate and install it as \(folder)/\(kind).crt and .key on \(host); the agent loads it automatically"
     }
 }

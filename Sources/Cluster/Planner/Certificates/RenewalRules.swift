@@ -1,4 +1,4 @@
-// Decides when a certificate is renewed, and what people are told before it expires. The caller supplies the time.
+// Decides when a certificate is renewed and when to warn about its expiry. The caller supplies the time.
 //
 //     notBefore ------------------ due ---- begins -------- ending ---- notAfter
 //                fresh              (each host a little later)   \ the last tenth
@@ -60,7 +60,7 @@ package struct RenewalRules: Sendable, Equatable {
     private func life(_ notBefore: Int64, _ notAfter: Int64) -> Int64 { min(lifetime, notAfter - notBefore) }
 }
 
-/// Lets one host at a time renew its certificates, with a minute between two hosts. The agent that issues certificates asks here.
+/// Lets one host at a time renew its certificates, with a minute between hosts. The issuing agent enforces this.
 package struct RenewalTurns: Sendable {
     package static let turnSeconds: Int64 = 60
 
@@ -69,7 +69,7 @@ package struct RenewalTurns: Sendable {
 
     package init() {}
 
-    /// Nil when the host may renew now; its turn then begins. Otherwise the host whose turn it is.
+    /// Reserves the next minute for the host and returns nil, or returns the host that holds the reservation.
     package mutating func begin(_ asking: String, now: Int64) -> String? {
         if now < until && host != asking && until - now <= Self.turnSeconds { return host }
         host = asking
@@ -78,7 +78,7 @@ package struct RenewalTurns: Sendable {
     }
 }
 
-/// The folders that hold certificates. They are named `tls-TIME-SERIAL`, and one of them is in use.
+/// The directories that hold certificates. They are named `tls-TIME-SERIAL`, and one of them is in use.
 package enum TLSGenerations {
     package static let keptSeconds: Int64 = 86_400
 
@@ -89,7 +89,7 @@ package enum TLSGenerations {
         return parts.count == 3 && parts[0] == "tls" ? Int64(parts[1]) : nil
     }
 
-    /// The folders that have been out of use for more than a day, counted from when the next one was made, or from their own end.
+    /// The directories that have been unused for more than a day, counted from the creation of the next one (or their own, if last).
     package static func old(_ names: [String], current: String, now: Int64) -> [String] {
         let known = names.compactMap { name in made(name).map { (name: name, made: $0) } }.sorted { $0.made < $1.made }
         return known.filter { one in

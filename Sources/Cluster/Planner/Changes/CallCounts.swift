@@ -1,5 +1,4 @@
-// The number of calls that a member has answered, and how many failed through its own fault, read from its metrics. Every version
-// of etcd has these metrics.
+// How many RPCs a member has handled and how many failed on the server side, from metrics that every etcd version has.
 
 package struct CallCounts: Sendable, Equatable {
     package var calls: UInt64 = 0

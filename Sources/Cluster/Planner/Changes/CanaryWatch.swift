@@ -1,10 +1,8 @@
-// Decides whether a member does as well with its new program as its neighbours do with the old one. It compares all members about
-// once a second; the caller supplies the time.
+// Compares a canary member on the new release with the members on the old one, about once a second. The caller supplies the time.
 //
-// The new program is withdrawn at once when its server has crashed twice, its data has a different hash, or it raised an alarm. It
-// is withdrawn after a minute without service (two minutes while it starts), and when its slowest requests (the 99th percentile)
-// have taken half as long again as the neighbours' for five minutes. The trial does not end while one of these problems may be
-// developing.
+// The canary is rolled back immediately if it has crashed twice, its data hash differs, or it raised an alarm. It is rolled back after a
+// minute without serving (two minutes at startup), or when its p99 latency has been 1.5 times that of the others for five minutes. The soak
+// period does not end while one of these conditions is building up.
 
 package struct CanaryWatch: Sendable {
     package static let endsMax: UInt32 = 2
@@ -15,22 +13,21 @@ package struct CanaryWatch: Sendable {
     private static let window: Int64 = 60
     /// With fewer samples, the 99th percentile means nothing.
     private static let samplesMin = 50
-    /// Differences below this are ignored, in nanoseconds. Between members that answer almost at once, a tiny delay would already
-    /// be half as much again.
+    /// Latency differences below this many nanoseconds are ignored. At very low latencies, noise alone would exceed the factor of 1.5.
     private static let noise: UInt64 = 2_000_000
     private static let failuresMin: UInt64 = 10
 
-    /// What was observed of one member since the previous look.
+    /// One member's state since the previous sample.
     package struct Look: Sendable, Equatable {
         package var isHealthy: Bool
-        /// How often its server has ended since it was started for the trial.
+        /// How often its server has exited since the canary was started.
         package var ends: UInt32
         /// The calls since its server started, and those that failed through its own fault.
         package var calls: UInt64
         package var failures: UInt64
         /// How long the test requests took, in nanoseconds.
         package var delays: [UInt64]
-        /// The test requests that failed. A server that does not get as far as an answer does not count them itself.
+        /// Test requests that failed. The server's own metrics miss requests that it never responded to.
         package var lost = 0
         package var alarms: Set<String>
 
@@ -44,17 +41,17 @@ package struct CanaryWatch: Sendable {
     }
 
     package enum Verdict: Sendable, Equatable {
-        /// The reason why the trial is not over, unless it is only the time.
+        /// The soak period continues. The text gives the reason, if there is one besides the remaining time.
         case goesOn(String?)
-        /// The trial is over; the text says what was found.
+        /// The canary passed; the text summarizes the measurements.
         case passed(String)
-        /// The new program must be withdrawn, for this reason.
+        /// The canary must be rolled back, for this reason.
         case takeBack(String)
     }
 
     private let canary: String
     private let soak: Int64
-    /// When the member served for the first time. The trial period begins then.
+    /// When the canary first served. The soak period begins then.
     private var began: Int64?
     private var looks: [(at: Int64, members: [String: Look])] = []
     private var alarmsBefore: Set<String>?
@@ -62,7 +59,7 @@ package struct CanaryWatch: Sendable {
     private var silentSince: Int64?
     private var hashesSeen = 0
 
-    /// `soak`: the length of the trial in seconds.
+    /// `soak`: the length of the soak period in seconds.
     package init(_ canary: String, soak: Int64) {
         self.canary = canary
         self.soak = soak
@@ -72,7 +69,7 @@ package struct CanaryWatch: Sendable {
     package mutating func saw(_ members: [String: Look], hashes: [String: String] = [:], at now: Int64) -> Verdict {
         looks.append((now, members))
         looks.removeAll { $0.at <= now - Self.window }
-        guard let own = members[canary] else { return .goesOn("\(canary) was not looked at") }
+        guard let own = members[canary] else { return .goesOn("no sample from \(canary)") }
         if let reason = reasonAtOnce(own, members, hashes) { return .takeBack(reason) }
         silentSince = own.isHealthy ? nil : silentSince ?? now
         began = began ?? (own.isHealthy ? now : nil)
@@ -82,18 +79,18 @@ package struct CanaryWatch: Sendable {
         let slow = slowness()
         slowSince = slow.isSlow ? slowSince ?? now : nil
         if let slowSince, now - slowSince >= Self.slowMax {
-            return .takeBack("\(slow.text) for \(now - slowSince) s, half as much again as its neighbours or more")
+            return .takeBack("\(slow.text) for \(now - slowSince) s, at least 1.5 times the latency of the other members")
         }
-        if silentSince != nil { return .goesOn("\(canary) does not serve") }
+        if silentSince != nil { return .goesOn("\(canary) is not serving") }
         if slowSince != nil { return .goesOn(slow.text) }
         guard let began, now >= began + soak else { return .goesOn(nil) }
         return .passed(slow.text + (hashesSeen > 0 ? ", hashes equal \(hashesSeen) times" : ""))
     }
 
     private mutating func reasonAtOnce(_ own: Look, _ members: [String: Look], _ hashes: [String: String]) -> String? {
-        if own.ends >= Self.endsMax { return "the server of \(canary) has ended \(own.ends) times" }
+        if own.ends >= Self.endsMax { return "the server of \(canary) exited \(own.ends) times" }
         if let hash = hashes[canary], let other = hashes.sorted(by: { $0.key < $1.key }).first(where: { $0.value != hash }) {
-            return "the data of \(canary) hashes to \(hash), that of \(other.key) to \(other.value)"
+            return "data hash mismatch: \(canary) has \(hash), \(other.key) has \(other.value)"
         }
         if hashes.count > 1 { hashesSeen += 1 }
         let new = own.alarms.subtracting(alarmsBefore ?? own.alarms)
@@ -109,7 +106,7 @@ package struct CanaryWatch: Sendable {
     private func tooMany(_ what: String, _ own: Failures, _ neighbours: [Failures]) -> String? {
         let others = neighbours.map(\.share).max() ?? 0
         guard own.count >= Self.failuresMin, own.share > 0.01, own.share > 3 * others else { return nil }
-        return "\(own.count) \(what) to \(canary) failed in the last minute, \(Self.percent(own.share)) of all; to its neighbours "
+        return "\(own.count) \(what) to \(canary) failed in the last minute, \(Self.percent(own.share)) of all; on the other members "
             + "\(Self.percent(others))"
     }
 
@@ -130,11 +127,11 @@ package struct CanaryWatch: Sendable {
     private func slowness() -> (isSlow: Bool, text: String) {
         let others = looks.last?.members.keys.filter { $0 != canary } ?? []
         let all = others.compactMap(slowest).sorted()
-        guard let own = slowest(canary) else { return (false, "\(canary): too few requests to tell delays") }
-        // The canary is compared with its slowest neighbour, because that speed was acceptable so far.
+        guard let own = slowest(canary) else { return (false, "\(canary): too few requests to measure latency") }
+        // Compare with the slowest other member, because that latency has been acceptable so far.
         guard let neighbour = all.last else { return (false, "p99 \(Self.milliseconds(own))") }
         let isSlow = own > neighbour + neighbour / 2 && own > neighbour + Self.noise
-        return (isSlow, "p99 \(Self.milliseconds(own)) on \(canary), \(Self.milliseconds(neighbour)) on its neighbours")
+        return (isSlow, "p99 \(Self.milliseconds(own)) on \(canary), \(Self.milliseconds(neighbour)) on the other members")
     }
 
     /// The 99th percentile of the request times in the window; nil when there are too few samples.

@@ -1,13 +1,13 @@
-// A bootstrap needs the operator's confirmation unless every host of the inventory is known to have no member data. That a cluster
-// has ended is only what some host has recorded, and one wrong record must not replace a cluster with an empty one.
-// Any other plan needs confirmation where it stops a server or quarantines data only because one other host says so.
+// A bootstrap needs the operator's confirmation unless every host is known to have no member data. The end of a cluster is only a host's
+// record, and one wrong record must not replace a cluster with an empty one. Any other plan needs confirmation if it stops a server or
+// quarantines data on the evidence of a single other host.
 
 import Inventory
 
 extension ChangePlan {
     /// Nil when the host has no member data, or only that of the unfinished bootstrap which the plan continues.
     static func dataWarning(_ name: String, _ host: Seen?) -> String? {
-        guard let host, host.hasAgent else { return "the agent of \(name) does not answer, so it is unknown whether it has member data" }
+        guard let host, host.hasAgent else { return "the agent on \(name) is unreachable, so it is unknown whether it has member data" }
         guard let ledger = host.ledger else {
             if host.hasData { return "\(name) has member data of an unknown cluster" }
             return host.isRunning || host.isHealthy ? "\(name) runs a server of an unknown cluster" : nil

@@ -1,5 +1,5 @@
-// The steps of a plan that repair what somebody changed on a host: an edited file, a masked unit, missing certificates. Files are
-// repaired by the step that gives every host the inventory; everything else has a step of its own.
+// The plan steps that repair drift on a host: an edited file, a masked unit, missing certificates. The step that distributes the inventory
+// repairs files; every other repair has its own step.
 
 import Inventory
 import Protobuf
@@ -40,8 +40,8 @@ extension ChangePlan {
             }
             guard host.hasData else {
                 throw Refusal(
-                    gate: "DATA", what: "the data of \(member.name) is gone, and it was member \(member.id)",
-                    next: "Have it fetch all data from the others: covey member rebuild \(member.name)")
+                    gate: "DATA", what: "\(member.name) (member \(member.id)) has lost its data",
+                    next: "Rebuild it from the other members: covey member rebuild \(member.name)")
             }
         }
     }

@@ -1,11 +1,11 @@
-// Keeps an old checkout from undoing what a colleague has changed since. Whoever writes `metadata.generation` into the inventory raises
-// it with each change; a file with a lower one was overtaken, and one with the same number and other contents was changed by two people
-// side by side. Without generations nobody can tell an old file from a new one.
+// Prevents an outdated inventory from reverting newer changes. Users raise `metadata.generation` with each change. A lower generation means
+// that the file is outdated; the same generation with different content means that two people edited it concurrently. Without generations
+// this cannot be detected.
 
 import Inventory
 
 extension ChangePlan {
-    /// What the hosts go by: the generation of the inventory that the newest ledger names, and a host that has it.
+    /// The inventory in effect according to the newest ledger: its generation, its digest, and a host that has it.
     private struct InEffect {
         var generation: Int64
         var digest: String
@@ -28,15 +28,15 @@ extension ChangePlan {
         let what: String
         if own < current.generation {
             let file = own == 0 ? "this inventory has no generation" : "this inventory is generation \(own)"
-            what = "\(file), and \(current.generation)"
+            what = "\(file), but generation \(current.generation)"
         } else if own == current.generation, own > 0, !mayDiffer {
             what = "another inventory with the same generation, \(own),"
         } else {
             return
         }
         throw Refusal(
-            gate: "GENERATION", what: "\(what) is in effect: somebody has changed the cluster since, and this would undo it",
+            gate: "GENERATION", what: "\(what) is in effect: applying this file would revert newer changes",
             next: "Nothing was changed. Fetch the newer file; \(current.host) has it as /etc/covey/\(inventory.name)/cluster.yaml. "
-                + "If yours is meant, write a higher one into it: metadata.generation: \(current.generation + 1)")
+                + "To apply your file anyway, set metadata.generation: \(current.generation + 1)")
     }
 }

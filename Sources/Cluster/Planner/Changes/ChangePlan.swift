@@ -1,8 +1,8 @@
 // Plans how a cluster gets from its current state to the wanted one: an ordered list of steps, with the number of voters and the
 // failures tolerated after each. Planning has no side effects, so every rule can be tested with a table.
 //
-// The order: dead members are removed first, because a member that cannot answer only weakens the quorum. Then new members are
-// added one by one as learners and promoted. Finally living members are removed, the leader last.
+// Dead members are removed first, because they only weaken the quorum. Then new members are added one by one as learners and promoted.
+// Finally live members are removed, the leader last.
 
 import Inventory
 import Protobuf
@@ -14,7 +14,7 @@ package struct ChangePlan: Sendable, Equatable {
         case change
         /// The membership stays as it is; the hosts only get the inventory.
         case refresh
-        /// Like `refresh`, and members are restarted one by one with another program.
+        /// Like `refresh`, followed by a rolling restart onto another release.
         case roll
         case nothing
     }
@@ -27,9 +27,9 @@ package struct ChangePlan: Sendable, Equatable {
         case render
         /// Restarts the members whose settings have changed, one by one.
         case restart
-        /// Restarts a member with the program in this version slot.
+        /// Restarts a member with the release in this version slot.
         case roll(String, slot: String)
-        /// Repairs what somebody changed on a host by hand, apart from its files.
+        /// Repairs drift on a host, other than its files.
         case mend(String, Mending)
 
         /// Whether the step comes at the end of the plan, with its own lines for each member.
@@ -64,22 +64,22 @@ package struct ChangePlan: Sendable, Equatable {
         package var description: String { "\(gate): \(what).\n\(next)" }
     }
 
-    /// What the agent and the member of one host report.
+    /// The observed state of one host, from its agent and its member.
     package struct Seen: Sendable, Equatable {
         package var hasAgent = true
-        /// What the host was enrolled as; empty when nobody says it.
+        /// The name under which the host was enrolled; empty if unknown.
         package var enrolledAs = ""
         package var ledger: Ledger?
-        /// While the host was away, its cluster was given up or ended, according to the ledger. Its data is void too.
+        /// The host's ledger and data belong to a cluster that was aborted or decommissioned while the host was offline.
         package var isVoid = false
         /// The ledger is void by an operator's signature, not merely by another host's record.
         package var isSignedAsReplaced = false
         package var hasData = false
-        /// The host's server runs, or something there answers like one.
+        /// The host's server is running, or something responds on its port.
         package var isRunning = false
         /// The engine that wrote the data, covey or etcd; empty when unknown.
         package var engine = ""
-        /// The member answers and serves.
+        /// The member is reachable and serving.
         package var isHealthy = false
         package var isLeader = false
         /// How many entries the member is behind the most advanced one.
@@ -87,17 +87,16 @@ package struct ChangePlan: Sendable, Equatable {
         /// The digest of the inventory from which the host's files were rendered.
         package var inventoryDigest = ""
         package var inventoryGeneration: Int64 = 0
-        /// The SHA-256 of the program that the member runs, and of the one with which it starts next; empty for programs outside of
-        /// slots.
+        /// The SHA-256 of the running binary, and of the one used at the next start; empty for binaries outside version slots.
         package var runs = ""
         package var startsWith = ""
-        /// The agent says that the server is stopped, disabled and masked.
+        /// The agent reports that the server is stopped, disabled and masked.
         package var isFenced = false
-        /// The server was started with other settings than the inventory leads to.
+        /// The running server's settings differ from the inventory.
         package var needsRestart = false
         /// How the host differs from what the inventory describes.
         package var differences: [AgentPB.HostDifference] = []
-        /// What endangers its member, with what to do about it.
+        /// Problems that endanger the member, each with its remedy.
         package var troubles: [String] = []
 
         package init(
@@ -124,7 +123,7 @@ package struct ChangePlan: Sendable, Equatable {
         }
     }
 
-    /// The program that the inventory names.
+    /// The release that the inventory specifies.
     package struct Program: Sendable, Equatable {
         package var slot: String
         package var sha256: String
@@ -139,13 +138,13 @@ package struct ChangePlan: Sendable, Equatable {
 
     package struct Wish: Sendable, Equatable {
         package var inventory: Inventory
-        /// Nil when members may keep the program they run.
+        /// Nil if members may keep their current release.
         package var program: Program?
         /// The names of the voters; nil for those of the inventory.
         package var voters: [String]?
-        /// Hosts that are dead for good, according to the operator.
+        /// Hosts that the operator has declared permanently dead.
         package var attestedDead: Set<String> = []
-        /// Gates that the operator has chosen to override.
+        /// Safety checks that the operator has overridden.
         package var overrides = Overrides()
         /// The members to be removed and added again in the same place, with the ids they had. A member with a different id is
         /// already done.
@@ -175,7 +174,7 @@ package struct ChangePlan: Sendable, Equatable {
     package var ledger: Ledger?
     /// The differences between members and the inventory, according to what their hosts really have.
     package var differences: [Difference] = []
-    /// Members that stay and are not well: what is not known, or does not serve, is not said to be as it should be.
+    /// Remaining members that are unhealthy or whose state is unknown.
     package var unwell: [Unwell] = []
 
     /// Hosts whose member data the plan may quarantine or supersede without sufficient evidence. Such a plan needs confirmation.
@@ -185,7 +184,7 @@ package struct ChangePlan: Sendable, Equatable {
         let observed = seen
         try checkNames(wish.inventory, seen)
         let wanted = wish.voters ?? wish.inventory.voters.map(\.name)
-        // Void data is set aside before anything else is done (see Fleet.clearVoid), so the plan ignores it.
+        // Void data is quarantined before anything else is done (see Fleet.clearVoid), so the plan ignores it.
         let seen = seen.mapValues { host in
             guard host.isVoid else { return host }
             var host = host
@@ -207,15 +206,15 @@ package struct ChangePlan: Sendable, Equatable {
         return plan
     }
 
-    // MARK: What is there
+    // MARK: Preconditions
 
-    /// A host takes no orders that are meant for another one, and would stop a change halfway.
+    /// An agent rejects requests addressed to another host name, which would stop a change halfway.
     private static func checkNames(_ inventory: Inventory, _ seen: [String: Seen]) throws(Refusal) {
         for host in inventory.hosts {
             guard let name = seen[host.name]?.enrolledAs, !name.isEmpty, name != host.name else { continue }
             throw Refusal(
-                gate: "HOSTS", what: "the host at \(host.address) was enrolled as \(name), and the inventory calls it \(host.name)",
-                next: "Nothing was changed. Hosts keep their names: write \(name) in the inventory.")
+                gate: "HOSTS", what: "the host at \(host.address) was enrolled as \(name), but the inventory calls it \(host.name)",
+                next: "Nothing was changed. Hosts cannot be renamed: use \(name) in the inventory.")
         }
     }
 
@@ -240,15 +239,15 @@ package struct ChangePlan: Sendable, Equatable {
 
     private static func checkCount(_ count: Int, _ wish: Wish) throws(Refusal) {
         guard count > 0 else {
-            throw Refusal(gate: "COUNT", what: "no voter is left", next: "covey decommission ends a cluster.")
+            throw Refusal(gate: "COUNT", what: "the change would leave no voters", next: "To delete the cluster: covey decommission")
         }
         guard count % 2 == 0, !wish.acceptsAnyCount else { return }
         throw Refusal(
             gate: "COUNT", what: "\(count) voters tolerate no more failures than \(count - 1)",
-            next: "Give an odd number, or say --accept-even.")
+            next: "Use an odd number of voters, or pass --accept-even.")
     }
 
-    // MARK: A cluster that is made
+    // MARK: Bootstrap
 
     private static func bootstrap(
         _ wish: Wish, _ wanted: [String], _ ledger: Ledger?, _ seen: [String: Seen]
@@ -256,15 +255,15 @@ package struct ChangePlan: Sendable, Equatable {
         guard seen.values.contains(where: \.hasAgent) else {
             let isServing = seen.values.contains { $0.isRunning || $0.isHealthy }
             throw Refusal(
-                gate: "AGENTS", what: "no agent answers" + (isServing ? ", and members do: there is a cluster already" : ""),
-                next: "Is this machine cut off? See: covey doctor. Hosts that were never enrolled: covey enroll")
+                gate: "AGENTS", what: "no agent is reachable" + (isServing ? ", but members are running: the cluster already exists" : ""),
+                next: "Check this machine's connectivity: covey doctor. If the hosts were never enrolled: covey enroll")
         }
         for name in wanted {
             let host = seen[name] ?? Seen(hasAgent: false)
             guard host.hasAgent else {
                 throw Refusal(
-                    gate: "AGENTS", what: "the agent of \(name) does not answer; all are needed to make a cluster",
-                    next: "Enroll it: covey enroll \(name); or look at it: systemctl status covey-agent")
+                    gate: "AGENTS", what: "the agent on \(name) is unreachable; a bootstrap needs all agents",
+                    next: "Enroll the host: covey enroll \(name); or check the agent there: systemctl status covey-agent")
             }
             guard host.ledger != nil || !host.hasData else { throw unknownData(name, host) }
         }
@@ -273,8 +272,8 @@ package struct ChangePlan: Sendable, Equatable {
             guard names == Set(wanted) else {
                 throw Refusal(
                     gate: "LEDGER",
-                    what: "a bootstrap of \(names.sorted().joined(separator: ", ")) was begun and did not end",
-                    next: "Continue with that inventory, or give it up: covey op abort")
+                    what: "a bootstrap of \(names.sorted().joined(separator: ", ")) was started but not completed",
+                    next: "Resume it with the same inventory, or abort it: covey op abort")
             }
         }
         let step = Step(
@@ -286,14 +285,14 @@ package struct ChangePlan: Sendable, Equatable {
 
     private static func unknownData(_ name: String, _ host: Seen) -> Refusal {
         Refusal(
-            gate: "DATA", what: "\(name) holds data that no ledger knows" + (host.isRunning ? ", and a server works on it" : ""),
+            gate: "DATA", what: "\(name) has data that belongs to no known cluster" + (host.isRunning ? ", and a server is using it" : ""),
             next: host.isRunning
-                ? "Leave that data alone: it is in use. Members set up by hand are not taken over; give this cluster a folder of its own "
-                    + "(storage.dataDir), or other hosts."
-                : "Nothing was changed. Move it away by hand, on \(name), if nobody needs it any more.")
+                ? "Do not remove that data. covey apply does not take over manually created members; give this cluster another data "
+                    + "directory (storage.dataDir), or other hosts."
+                : "Nothing was changed. If the data is no longer needed, move it out of the data directory on \(name).")
     }
 
-    // MARK: Members that come and go
+    // MARK: Membership changes
 
     private static func change(
         _ wish: Wish, _ wanted: [String], _ ledger: Ledger, _ seen: [String: Seen]
@@ -309,9 +308,9 @@ package struct ChangePlan: Sendable, Equatable {
         for host in wantedHosts {
             if let member = current.first(where: { $0.name == host.name }), member.peerURL != host.peerURL {
                 throw Refusal(
-                    gate: "MEMBERS", what: "\(host.name) is at \(member.peerURL) and should be at \(host.peerURL)",
+                    gate: "MEMBERS", what: "\(host.name) has the peer URL \(member.peerURL), but the inventory specifies \(host.peerURL)",
                     next:
-                        "A member cannot move: give the new place another name, and the members are replaced one after the other."
+                        "A member's address cannot change. Give the new address a new host name; Covey then replaces the member."
                 )
             }
         }
@@ -320,8 +319,8 @@ package struct ChangePlan: Sendable, Equatable {
             throw Refusal(
                 gate: "ENGINE",
                 what:
-                    "the data on \(host.name) was made by engine \(made), the inventory says \(wish.inventory.engine.name)",
-                next: "Members change their engine one by one: covey migrate --to \(wish.inventory.engine.name). Or write engine: \(made).")
+                    "the data on \(host.name) was written by engine \(made), but the inventory specifies \(wish.inventory.engine.name)",
+                next: "To change the engine: covey migrate --to \(wish.inventory.engine.name). To keep it, set engine: \(made).")
         }
         let rebuilt = current.filter { wish.rebuilds[$0.name] == $0.id }.map(\.name)
         let leaving = current.filter { !wantedURLs.contains($0.peerURL) || rebuilt.contains($0.name) }
@@ -329,21 +328,21 @@ package struct ChangePlan: Sendable, Equatable {
         let isSame = leaving.isEmpty && coming.isEmpty
         if isSame, let lost = membersWithoutData(wish, seen).first {
             throw Refusal(
-                gate: "DATA", what: "\(lost.name) was member \(lost.id) and has no data: its host was reinstalled, or its disk is new",
-                next: "Have it fetch all data from the others: covey member rebuild \(lost.name)")
+                gate: "DATA", what: "\(lost.name) was member \(lost.id) but has no data: the host was reinstalled or its disk was replaced",
+                next: "Rebuild it from the other members: covey member rebuild \(lost.name)")
         }
         try checkHosts(ledger, except: Set(leaving.map(\.name)), seen)
         if isSame { return try refresh(wish, ledger, seen) }
         let stale = current.filter { member in !leaving.contains(member) && !runs(wish.program, seen[member.name]) }
         if let program = wish.program, let first = stale.first, !coming.isEmpty {
             throw Refusal(
-                gate: "ARTIFACT", what: "members change, and \(first.name) does not run \(program.slot) yet",
-                next: "One after the other: apply with the members as they are, or with the program that runs.")
+                gate: "ARTIFACT", what: "the plan changes the membership, but \(first.name) does not run \(program.slot) yet",
+                next: "Upgrade and change the membership in two separate runs of covey apply.")
         }
         return try members(wish, ledger, leaving.map(\.name), coming.map(\.name), seen)
     }
 
-    /// Members according to the ledger whose hosts answer but have none of their data.
+    /// Members in the ledger whose agents are reachable but find no member data.
     package static func membersWithoutData(_ wish: Wish, _ seen: [String: Seen]) -> [Ledger.Member] {
         guard let ledger = Ledger.newest(seen.values.compactMap { $0.isVoid ? nil : $0.ledger }), ledger.state == .active else { return [] }
         return ledger.members.filter { member in
@@ -366,7 +365,7 @@ package struct ChangePlan: Sendable, Equatable {
         let stale = seen.contains { name, host in
             guard host.hasAgent else { return false }
             if members.contains(name) { return host.inventoryDigest != wish.inventory.digest.hex || host.ledger != recorded }
-            // Replaced while it was away: with the ledger it learns that it is no member, and masks its server.
+            // The host was replaced while offline. The new ledger makes its agent mask the server.
             guard let known = host.ledger else { return false }
             return known.generation < ledger.generation
         }
@@ -386,8 +385,7 @@ package struct ChangePlan: Sendable, Equatable {
         return plan
     }
 
-    /// Adds a step for each member that runs a different program from the one in the inventory, the leader last. Each is checked
-    /// again before its restart.
+    /// Adds a step for each member that does not run the inventory's release, the leader last. Each is checked again before its restart.
     private static func roll(
         _ plan: inout ChangePlan, _ wish: Wish, _ ledger: Ledger, _ seen: [String: Seen]
     ) throws(Refusal) {
@@ -396,8 +394,8 @@ package struct ChangePlan: Sendable, Equatable {
         let behind = ledger.members.map(\.name).filter { !runs(program, seen[$0]) }
         for name in behind where seen[name]?.hasAgent != true {
             throw Refusal(
-                gate: "AGENTS", what: "the agent of \(name) does not answer, and its member should run \(program.slot)",
-                next: "Look at it: systemctl status covey-agent")
+                gate: "AGENTS", what: "the agent on \(name) is unreachable, so its member cannot be upgraded to \(program.slot)",
+                next: "Check the agent on that host: systemctl status covey-agent")
         }
         for name in behind.sorted(by: {
             (seen[$0]?.isLeader == true ? 1 : 0, $0) < (seen[$1]?.isLeader == true ? 1 : 0, $1)
@@ -441,7 +439,7 @@ package struct ChangePlan: Sendable, Equatable {
         guard dead.count <= 1 else {
             throw Refusal(
                 gate: "QUORUM",
-                what: "\(dead.joined(separator: " and ")) are both not healthy, but only one can be replaced at a time",
+                what: "\(dead.joined(separator: " and ")) are unhealthy, but only one can be replaced at a time",
                 next: "Wait for one of them, or bring it back.")
         }
         for name in voters
@@ -452,15 +450,15 @@ package struct ChangePlan: Sendable, Equatable {
         }
         for name in dead where seen[name]?.hasAgent != true && !wish.attestedDead.contains(name) {
             throw Refusal(
-                gate: "FENCE", what: "\(name) does not answer, and nobody has confirmed that it is off",
-                next: "Make sure that it is off, then confirm it: --attest-dead \(name)")
+                gate: "FENCE", what: "\(name) is unreachable and may still be running",
+                next: "Make sure that the host is powered off, then add --attest-dead \(name)")
         }
         for name in coming {
             guard let host = seen[name], host.hasAgent else {
                 throw Refusal(
-                    gate: "AGENTS", what: "the agent of \(name) does not answer", next: "covey enroll \(name)")
+                    gate: "AGENTS", what: "the agent on \(name) is unreachable", next: "covey enroll \(name)")
             }
-            // The old data of a member that is rebuilt is set aside, so it is no obstacle.
+            // The old data of a rebuilt member is quarantined, so it is no obstacle.
             guard !host.hasData || host.ledger != nil || leaving.contains(name) else { throw unknownData(name, host) }
         }
         var plan = ChangePlan(kind: .change, ledger: ledger)
@@ -479,12 +477,14 @@ package struct ChangePlan: Sendable, Equatable {
             count -= 1
             healthy -= 1
             guard healthy >= count / 2 + 1 else {
-                throw Refusal(gate: "MARGIN", what: "without \(name) no quorum is left", next: next)
+                throw Refusal(gate: "MARGIN", what: "removing \(name) would lose quorum", next: next)
             }
             step(.remove(name, isDead: false), oneWay: true, ["QUORUM", "MEMBERS", "CAUGHTUP"])
         }
         // Members that are rebuilt in the same place must be removed before they are added again.
-        for name in living where coming.contains(name) { try remove(name, "It can be rebuilt while the others have a quorum without it.") }
+        for name in living where coming.contains(name) {
+            try remove(name, "A member can be rebuilt only if the other members have quorum without it.")
+        }
         for name in coming {
             count += 1
             healthy += 1
@@ -506,7 +506,7 @@ extension ChangePlan {
     package var hash: String {
         var text = "\(kind)"
         for step in steps {
-            // Where members stay who they are, one that is well again between two looks makes no other plan.
+            // If the membership does not change, a member that recovers between two observations must not change the plan's hash.
             let tolerance = kind == .change ? step.toleranceAfter : (step.votersAfter - 1) / 2
             text += "|\(step.action) \(step.votersAfter) \(tolerance)"
         }
@@ -531,9 +531,9 @@ extension ChangePlan {
         case .prepare(let name): "prepare \(name)"
         case .add(let name): "add \(name): learner, sync, promote"
         case .remove(let name, let isDead): "remove \(name)\(isDead ? " (dead)" : "")"
-        case .makeCluster(let names): "make the cluster of \(names.joined(separator: ", "))"
-        case .render: "give every host the inventory and the ledger"
-        case .restart: "restart, one by one, members whose settings have changed"
+        case .makeCluster(let names): "bootstrap the cluster on \(names.joined(separator: ", "))"
+        case .render: "update the inventory and membership record on every host"
+        case .restart: "rolling restart of members whose settings have changed"
         case .roll(let name, let slot): "restart \(name) into \(slot)"
         case .mend(let name, let mending): "repair \(name): \(mending.words)"
         }
@@ -554,36 +554,36 @@ extension ChangePlan {
         guard !steps.isEmpty else {
             return out
                 + (isAsItShouldBe
-                    ? "Nothing to do: members and files are as they should be.\n"
-                    : "There is nothing that covey apply can repair\(unwell.isEmpty ? "" : ". What can: covey doctor").\n")
+                    ? "Nothing to do: members and files match the inventory.\n"
+                    : "covey apply cannot repair the problems above. "
+                        + (unwell.isEmpty ? "Follow the advice given with each.\n" : "Run: covey doctor\n"))
         }
-        var rows = [["#", "STEP", "VOTERS", "CAN LOSE", "GATES", ""]]
+        var rows = [["#", "STEP", "VOTERS", "CAN LOSE", "CHECKS", ""]]
         for (index, step) in steps.enumerated() {
             rows.append([
                 String(index + 1), Self.words(step.action), String(step.votersAfter), String(step.toleranceAfter),
-                step.gates.joined(separator: " "), step.isOneWay ? "<- no way back" : "",
+                step.gates.joined(separator: " "), step.isOneWay ? "<- irreversible" : "",
             ])
         }
         return out + Columns.text(rows) + Self.reach(inventory) + "Plan \(hash)\n"
     }
 
-    /// Whoever changes a size here must not believe that adopted members have it.
+    /// Warns that adopted members ignore the inventory's server settings.
     private static func reach(_ inventory: Inventory) -> String {
         let foreign = inventory.hosts.filter { inventory.foreignUnit(of: $0.name) != nil }
         if foreign.isEmpty { return "" }
         return
-            "\(foreign.map(\.name).joined(separator: ", ")): settings stay those of their own units (\(foreign[0].unit ?? "")) until covey "
-            + "migrate --to covey\n"
+            "\(foreign.map(\.name).joined(separator: ", ")): adopted members keep the settings of their existing units "
+            + "(\(foreign[0].unit ?? "")) until covey migrate --to covey\n"
     }
 }
 
 extension ChangePlan {
-    /// What the gates need to know about the change; nil when the membership stays as it is.
+    /// The context for the safety checks; nil if the plan neither changes the membership nor upgrades members.
     package func gateContext(_ inventory: Inventory, isResuming: Bool) -> GateContext? {
         guard let ledger else { return nil }
         if kind == .roll {
-            // Some members already run the new program and others do not. That is no reason to stop, because the plan is about to
-            // change it.
+            // Mixed versions are expected in a partly completed upgrade, so the VERSION check is skipped.
             let rolls = steps.filter { if case .roll = $0.action { true } else { false } }.count
             let isBegun = isResuming || rolls < ledger.members.count
             return GateContext(

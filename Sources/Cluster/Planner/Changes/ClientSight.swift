@@ -1,5 +1,4 @@
-// The clients that came to a member with certificates (`/covey/clients`), and those among them that still need an authority that is
-// about to be removed.
+// The client certificates that a member has seen (`/covey/clients`). CA rotation uses this to find clients that still depend on the old CA.
 
 import JSON
 
@@ -20,10 +19,10 @@ package struct ClientSight: Sendable, Equatable {
     package var now: Int64
     package var completeSince: Int64
     package var clients: [Client]
-    /// The address from which the member was asked.
+    /// The address from which this request reached the member.
     package var asker: String
 
-    /// Nil when the JSON is not such an answer.
+    /// Nil if the JSON is not such a response.
     package init?(_ json: JSONValue) {
         guard let now = json["now"]?.int64, let since = json["completeSince"]?.int64, let all = json["clients"]?.array else { return nil }
         (self.now, completeSince, asker) = (now, since, json["asker"]?.string ?? "")
@@ -39,18 +38,18 @@ package struct ClientSight: Sendable, Equatable {
     /// How many seconds ago the client was last connected.
     package func age(_ client: Client) -> Int64 { client.open > 0 ? 0 : max(0, now - client.last) }
 
-    /// Clients outside the cluster that used a certificate of `authority` within the last `quiet` seconds. A member that has not
-    /// watched for that long is itself in the list, because it cannot rule out such clients. `waived`: names and addresses that the
-    /// operator has waived.
+    /// External clients that used a certificate from `authority` within the last `quiet` seconds. A member whose records cover a shorter
+    /// time is listed itself, because it cannot rule out such clients. `waived`: names and addresses that the operator has chosen to
+    /// ignore.
     package func needing(_ authority: String, of member: String, quiet: Int64, waived: Set<String>) -> [Rotation.Client] {
         var all = clients.filter { client in
-            // Hosts and the caller have new certificates by now, so the ones they showed before do not matter.
+            // Hosts and the caller already have new certificates, so their earlier ones do not matter.
             let isAsker = client.address == asker && DistinguishedName.common(client.subject) == "root" && client.open == 0
             let isOwn = client.subject.contains("OU=covey host") || isAsker
             return DistinguishedName.common(client.authority) == authority && !isOwn && (client.open > 0 || age(client) < quiet)
         }.map { Rotation.Client(name: DistinguishedName.common($0.subject), address: $0.address, age: age($0)) }
         if now - completeSince < quiet {
-            all.append(Rotation.Client(name: "(\(member) has watched for \(now - completeSince) s only)", address: member, age: 0))
+            all.append(Rotation.Client(name: "(\(member) has recorded clients for only \(now - completeSince) s)", address: member, age: 0))
         }
         return all.filter { !waived.contains($0.name) && !waived.contains($0.address) }
     }

@@ -11,26 +11,27 @@ package struct EngineFit: Sendable, Equatable {
 
     package init(obstacle: String? = nil, notes: [String] = []) { (self.obstacle, self.notes) = (obstacle, notes) }
 
-    /// `cluster`: its version, as members tell it. `programs`: by host, of the etcd that is installed there; empty texts: none that runs.
+    /// `cluster`: the cluster version that members report. `programs`: the installed etcd version by host; empty if none works.
     package static func toEtcd(_ cluster: String, _ programs: [String: String], path: String) -> EngineFit {
         let missing = programs.filter(\.value.isEmpty).keys.sorted()
         guard missing.isEmpty else {
             return EngineFit(
                 obstacle: "\(path) on \(missing.joined(separator: ", ")) is not a working \(EtcdStep.known).\n"
-                    + "Install it there, or name another in spec.server.program.")
+                    + "Install it there, or set another path in spec.server.program.")
         }
         guard let level = release(cluster) else {
             return EngineFit(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")
         }
         let older = programs.sorted { $0.key < $1.key }.first { release($0.value).map { $0 < level } ?? true }
         guard let older else { return EngineFit() }
-        let what = "the cluster is at 3.\(level.minor), and etcd \(older.value) on \(older.key) does not start in it"
+        let what = "the cluster version is 3.\(level.minor), which is too new for etcd \(older.value) on \(older.key)"
         guard let wanted = release(older.value), wanted.minor >= 5 else {
-            return EngineFit(obstacle: "\(what).\nNo cluster goes back to 3.4: install etcd 3.5 there.")
+            return EngineFit(obstacle: "\(what).\nA downgrade to 3.4 is not possible: install etcd 3.5 there.")
         }
         return EngineFit(
-            obstacle: "\(what).\nBring the cluster down first, one release at a time: covey ctl downgrade enable 3.\(level.minor - 1)\n"
-                + "It has come down when /version of every member says so; docs/server/levels.md has the steps.")
+            obstacle:
+                "\(what).\nDowngrade the cluster first, one minor version at a time: covey ctl downgrade enable 3.\(level.minor - 1)\n"
+                + "The downgrade is complete when /version shows it on every member; docs/server/levels.md has the steps.")
     }
 
     package static func toCovey(_ cluster: String) -> EngineFit {
@@ -39,8 +40,8 @@ package struct EngineFit: Sendable, Equatable {
         }
         let back =
             level.minor < 5
-            ? "once the last member has changed the cluster is at 3.5: from then on the way back leads to etcd 3.5 or later, not to 3.4"
-            : "the cluster stays at 3.\(level.minor), so the way back stays open: covey migrate --to etcd"
+            ? "after the last member is migrated the cluster version is 3.5: you can migrate back to etcd 3.5 or later, but not to 3.4"
+            : "the cluster version stays 3.\(level.minor), so you can migrate back: covey migrate --to etcd"
         return EngineFit(notes: [back])
     }
 

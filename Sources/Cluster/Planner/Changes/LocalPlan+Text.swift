@@ -33,11 +33,11 @@ extension LocalPlan {
         out += "\n"
         let names = members.joined(separator: ", ")
         switch kind {
-        case .bootstrap: out += "  + create it with \(names): authorities, certificates, a new token\n"
+        case .bootstrap: out += "  + create it with \(names): CAs, certificates, a new token\n"
         case .resume: out += "  + continue an interrupted bootstrap: \(names)\n"
         case .restart(let quarantine):
             if !quarantine.isEmpty {
-                out += "  ! move aside what an interrupted bootstrap left of \(quarantine.joined(separator: ", "))\n"
+                out += "  ! quarantine the data that an interrupted bootstrap left on \(quarantine.joined(separator: ", "))\n"
             }
             out += "  + create it with \(names), and a new token\n"
         case .start: out += "  = start \(names) with their data\n"

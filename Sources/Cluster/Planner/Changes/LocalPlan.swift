@@ -1,11 +1,11 @@
 // Plans what `covey up` will do, from the inventory, the ledger and the data on disk, before anything is changed.
 //
-//     no ledger,  no data   -> make the cluster
-//     no ledger,  data      -> refuse: nobody knows whose data it is
-//     pending                -> go on making it when all that was begun is there; else set it aside and begin again.
-//                               Nobody has been told that it serves, so nothing acknowledged is lost
-//     active                 -> start what has its data; leave out a member that lost it: it would vote as if it had
-//                               promised nothing. Refuse without a majority, and for changes of the membership
+//     no ledger, no data   -> bootstrap
+//     no ledger, data      -> refuse, because the data belongs to an unknown cluster
+//     pending              -> resume the bootstrap if all its data is there; otherwise quarantine it and start over.
+//                             The cluster never served clients, so no acknowledged write is lost
+//     active               -> start the members that have their data. One that lost it is left out, because it would vote
+//                             without its acknowledged entries. Refuse without a majority, or if the membership differs
 
 import Inventory
 
@@ -58,18 +58,18 @@ package struct LocalPlan: Sendable, Equatable {
             if strays.isEmpty { return LocalPlan(kind: .bootstrap, members: names) }
             throw Refusal(
                 what:
-                    "there is data of \(strays.joined(separator: ", ")) but no ledger that says which cluster it belongs to",
-                next: "put ledger.json back from a copy, or move the folder away to begin a new cluster")
+                    "found data for \(strays.joined(separator: ", ")), but no ledger that identifies its cluster",
+                next: "restore ledger.json from a copy, or move the directory away to create a new cluster")
         }
         guard ledger.cluster == inventory.name else {
             throw Refusal(
-                what: "the ledger is of cluster \(ledger.cluster), the inventory of \(inventory.name)",
-                next: "give another --state-dir")
+                what: "the ledger belongs to cluster \(ledger.cluster), but the inventory describes \(inventory.name)",
+                next: "use a different --state-dir")
         }
         if inventory.generation != 0 && inventory.generation < ledger.generation {
             throw Refusal(
                 what: "the inventory is generation \(inventory.generation), but \(ledger.generation) is in effect",
-                next: "use the newer file, or raise metadata.generation if this one is meant")
+                next: "use the newer file, or raise metadata.generation to apply this one")
         }
         try checkMembership(inventory, ledger)
         return switch ledger.state {
@@ -95,7 +95,7 @@ package struct LocalPlan: Sendable, Equatable {
         throw Refusal(
             what: "the inventory changes the membership of a cluster that exists: "
                 + differences.joined(separator: ", "),
-            next: "put it back; `covey up` starts the members a cluster has and does not change them")
+            next: "revert that change; `covey up` cannot change the membership")
     }
 
     private static func interrupted(_ names: [String], _ ledger: Ledger, _ found: [String: Found]) -> LocalPlan {
@@ -116,7 +116,7 @@ package struct LocalPlan: Sendable, Equatable {
                     LeftOut(name: name, reason: "its data is gone; it must be replaced, not started empty"))
             } else if state.token != ledger.token {
                 plan.leftOut.append(
-                    LeftOut(name: name, reason: "its data is of another cluster, or of an earlier life of this one"))
+                    LeftOut(name: name, reason: "its data belongs to another cluster, or to an earlier incarnation of this one"))
             } else {
                 plan.members.append(name)
             }
@@ -126,7 +126,7 @@ package struct LocalPlan: Sendable, Equatable {
                 what: "only \(plan.members.count) of \(names.count) members can start: "
                     + plan.leftOut.map { "\($0.name): \($0.reason)" }.joined(separator: "; "),
                 next:
-                    "bring back the data of one of them from where it went (see the folder quarantine), or restore a backup"
+                    "put back the data of one of these members (check the quarantine directory), or restore a backup"
             )
         }
         return plan

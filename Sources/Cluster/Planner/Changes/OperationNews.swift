@@ -1,5 +1,5 @@
-// What an operation tells the hosts about itself, for everybody who looks at the cluster meanwhile: which gates it has passed, the step
-// it is at, and what it waits for. Only the program that carries it out knows that; agents see single steps.
+// The progress that an operation publishes to the hosts for observers: its safety check results, its current step, and what it is waiting
+// for. Only the coordinator knows this; agents see individual steps.
 
 import JSON
 import Primitives
@@ -27,7 +27,7 @@ package struct OperationNews: HostOrder {
     private static let textMax = 500
 
     package var operation = ""
-    /// News overtake each other on their way. The highest number counts.
+    /// A sequence number. Updates can arrive out of order, and the highest number wins.
     package var number: Int64 = 0
     package var gates: [Gate] = []
     /// `3 of 9: add kv4 as a learner`
@@ -66,7 +66,7 @@ package struct OperationNews: HostOrder {
         ])
     }
 
-    /// Gates are judged more than once; the last time counts.
+    /// A check may be evaluated more than once; the latest result replaces earlier ones.
     package mutating func note(_ gate: Gate) {
         if let place = gates.firstIndex(where: { $0.name == gate.name }) { gates[place] = gate } else { gates.append(gate) }
     }
@@ -82,6 +82,6 @@ package struct OperationNews: HostOrder {
 }
 
 extension AgentPB.Operation {
-    /// Nil when the one who carries it out has said nothing.
+    /// Nil if the coordinator has published no progress.
     package var parsedNews: OperationNews? { news.isEmpty ? nil : (try? JSONValue(parsing: news)).flatMap(OperationNews.init) }
 }

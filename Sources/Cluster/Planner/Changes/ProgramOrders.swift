@@ -1,15 +1,14 @@
-// The requests of an operation about the program that a host's member ran before.
+// Requests about the release that a host's member would be rolled back to.
 
 import JSON
 
-/// Ask for the version slot of the previous program. The answer is a text; it is empty when there is none to go back to. Question
-/// `former-program`.
+/// Query `former-program`: returns the version slot of the previous release, or an empty string if there is none.
 package struct FormerProgram: PlainOrder {
     package static let name = "former-program"
     package init() {}
 }
 
-/// Set the version slot to go back to. Empty means that nobody will go back, so the slot may be deleted. Step `lead-back`.
+/// Step `lead-back`: sets the version slot to roll back to. Empty disables rollback, so the old slot may be deleted.
 package struct LeadBack: HostOrder {
     package static let name = "lead-back"
 

@@ -1,12 +1,11 @@
-// Replaces a certificate authority in three stages, so that no connection is refused on the way:
+// Rotates a CA in three stages, so that no connection is refused at any point:
 //
-//     trust      a new authority is created, and every host trusts both; it issues nothing yet
-//     issue      the new authority issues certificates, and every existing certificate is replaced
-//     distrust   nobody depends on the old authority any more, so it is removed from every bundle
+//     trust      a new CA is created, and every host trusts both; it issues nothing yet
+//     issue      the new CA issues certificates, and every existing certificate is replaced
+//     distrust   nobody depends on the old CA any more, so it is removed from every bundle
 //
-// The current stage is not recorded anywhere. It follows from the authorities on the operator's machine and from what hosts have on
-// disk and present to others, so an interrupted rotation can look again and continue. `next` says what to do now; the caller does it,
-// looks at the hosts, and asks again.
+// The current stage is not stored. It is derived from the CAs on the operator's machine and from what hosts have on disk and present on
+// their ports, so an interrupted rotation can resume. The caller performs the step that `next` returns, observes the hosts, and repeats.
 
 package struct Rotation: Sendable, Equatable {
     package enum Stage: Int, Sendable, Comparable {
@@ -15,30 +14,30 @@ package struct Rotation: Sendable, Equatable {
         package static func < (a: Stage, b: Stage) -> Bool { a.rawValue < b.rawValue }
     }
 
-    /// The authorities of one role on the operator's machine, by their common names, which are unique.
+    /// The CAs of one role on the operator's machine, by their common names, which are unique.
     package struct Shelf: Sendable, Equatable {
-        /// The authority that issues certificates now.
+        /// The CA that issues certificates now.
         package var current: String
-        /// The new authority, which hosts must trust before it issues certificates.
+        /// The new CA, which hosts must trust before it issues certificates.
         package var next: String?
-        /// The previous authority.
+        /// The previous CA.
         package var former: String?
 
         package init(current: String, next: String? = nil, former: String? = nil) {
             (self.current, self.next, self.former) = (current, next, former)
         }
 
-        /// The authorities that every host should trust now.
+        /// The CAs that every host should trust now.
         package var trusted: [String] { [current, next, former].compactMap { $0 } }
     }
 
     /// What a participating host has of this role.
     package struct Host: Sendable, Equatable {
-        /// The authorities in the bundle on its disk; nil when it has no bundle.
+        /// The CAs in the bundle on its disk; nil when it has no bundle.
         package var trusts: Set<String>?
-        /// The authorities that its ports accept; nil when no server runs there that could say so.
+        /// The CAs that its ports accept; nil if no server is running there.
         package var takes: Set<String>?
-        /// The authorities that issued the certificates it shows, or the holders that issued in their name.
+        /// The CAs, root or intermediate, that issued the certificates it presents.
         package var issuers: Set<String>
 
         package init(trusts: Set<String>?, takes: Set<String>? = nil, issuers: Set<String> = []) {
@@ -49,21 +48,21 @@ package struct Rotation: Sendable, Equatable {
     }
 
     package enum Step: Sendable, Equatable {
-        /// Create the new authority.
+        /// Create the new CA.
         case make
-        /// Have these hosts trust exactly these authorities.
+        /// Have these hosts trust exactly these CAs.
         case trust([String], authorities: [String])
-        /// Issue certificates with the new authority from now on.
+        /// Issue certificates with the new CA from now on.
         case takeOver
         case reissue([String])
-        /// Wait, because these clients still use certificates of the old authority.
+        /// Wait, because these clients still use certificates of the old CA.
         case wait(for: [Client])
-        /// Remove the old authority from the operator's machine as well.
+        /// Remove the old CA from the operator's machine as well.
         case retire
         case done
     }
 
-    /// A client outside the cluster that was seen with a certificate of the old authority.
+    /// A client outside the cluster that was seen with a certificate of the old CA.
     package struct Client: Sendable, Hashable {
         package var name: String
         package var address: String
@@ -73,20 +72,20 @@ package struct Rotation: Sendable, Equatable {
         package init(name: String, address: String, age: Int64) { (self.name, self.address, self.age) = (name, address, age) }
     }
 
-    /// `mayBegin`: no rotation is under way, and one is wanted. `waiting`: the clients that still need the old authority. There
+    /// `mayBegin`: no rotation is under way, and one is wanted. `waiting`: the clients that still need the old CA. There
     /// must be none when it is removed, unless the caller has waived them.
     package static func next(_ shelf: Shelf, _ hosts: [String: Host], waiting: [Client] = [], mayBegin: Bool) -> Step {
         let wanted = Set(shelf.trusted)
         func behind(_ wanted: Set<String>) -> [String] { hosts.filter { !$0.value.agrees(with: wanted) }.keys.sorted() }
         if shelf.next != nil {
-            // An authority left from an earlier rotation stays trusted for now, so that this rotation cuts nobody off.
+            // A CA left from an earlier rotation stays trusted for now, so that this rotation locks no client out.
             let late = behind(wanted)
             return late.isEmpty ? .takeOver : .trust(late, authorities: shelf.trusted)
         }
         guard let former = shelf.former else { return mayBegin ? .make : .done }
         let late = hosts.filter { host in host.value.issuers.contains { !isOf(shelf.current, $0) } }.keys.sorted()
         if !late.isEmpty {
-            // A host that does not trust the new authority yet could not even be given one of its certificates.
+            // A host that does not trust the new CA yet could not even be given one of its certificates.
             let strangers = hosts.filter { $0.value.trusts?.contains(shelf.current) == false }.keys.sorted()
             return strangers.isEmpty ? .reissue(late) : .trust(strangers, authorities: [shelf.current, former])
         }
@@ -108,7 +107,7 @@ package struct Rotation: Sendable, Equatable {
 
     // MARK: Names
 
-    /// Whether a certificate was issued by this authority, or by a host in its name: `main peer CA G2 of kv1`.
+    /// Whether the issuer is this CA or one of its intermediates, such as `main peer CA G2 of kv1`.
     package static func isOf(_ authority: String, _ issuer: String) -> Bool {
         issuer == authority || issuer.hasPrefix(authority + issuing)
     }

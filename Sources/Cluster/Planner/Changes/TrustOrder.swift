@@ -1,13 +1,13 @@
-// The requests of an operation about the authorities that a host trusts.
+// Requests about the CAs that a host trusts.
 
 import JSON
 
-/// Trust these authorities, and no others, in one role. Step `trust`.
+/// Step `trust`: trust exactly these CAs for one role.
 package struct TrustOrder: HostOrder {
     package static let name = "trust"
 
     package var role: HeldAuthority
-    /// The certificates of these authorities, as a bundle.
+    /// The certificates of these CAs, as a bundle.
     package var bundle: String
 
     package init(role: HeldAuthority, bundle: [UInt8]) {
@@ -24,8 +24,7 @@ package struct TrustOrder: HostOrder {
     package var json: JSONValue { .object([.init("role", .string(role.rawValue)), .init("bundle", .string(bundle))]) }
 }
 
-/// Ask which authorities the host trusts in one role, and which one issued its certificate. The answer is a `Rotation.Host`.
-/// Question `trusted`.
+/// Query `trusted`: which CAs the host trusts for one role, and which issued its certificates. Returns a `Rotation.Host`.
 package struct TrustQuestion: HostOrder {
     package static let name = "trusted"
 

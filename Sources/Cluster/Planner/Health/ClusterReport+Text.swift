@@ -58,7 +58,7 @@ extension ClusterReport {
         for row in rows {
             let old = before?.rows.first { $0.host.name == row.host.name }
             if old?.state == row.state && old?.isMember == row.isMember { continue }
-            lines.append("\(row.host.name)  \(row.isMember ? row.state : "no member")")
+            lines.append("\(row.host.name)  \(row.isMember ? row.state : "not a member")")
         }
         for row in before?.rows ?? [] where !rows.contains(where: { $0.host.name == row.host.name }) {
             lines.append("\(row.host.name)  is gone")

@@ -1,5 +1,5 @@
-// Judges the state of a cluster at one moment from the ledger, from what the members report, and from the inventory. The ledger
-// decides who is a member; the inventory is only compared with it. The worst finding decides the verdict.
+// Assesses a cluster's health from the ledger, the members' reports and the inventory. The ledger defines the membership; the inventory is
+// only compared with it. The worst finding determines the health level.
 
 import CLI
 import Inventory
@@ -38,7 +38,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var host: Inventory.Host
         /// According to the ledger, or to the inventory when there is no ledger.
         package var isMember: Bool
-        /// Nil for spare hosts, which are not asked.
+        /// Nil for spare hosts, which are not queried.
         package var view: MemberView?
         /// The remaining validity of the certificate for clients, in seconds; nil when it cannot be read.
         package var certificateSecondsLeft: Int64?
@@ -52,7 +52,7 @@ package struct ClusterReport: Sendable, Equatable {
         package var slot: String?
         /// The 99th percentile of its log syncs in the last minute, in nanoseconds; nil when unknown.
         package var syncTime: UInt64?
-        /// The age of the member's last answer in seconds; nil when it has just answered.
+        /// The age of the member's last response in seconds; nil if it has just responded.
         package var age: Int64?
         /// The file system with its data; nil when unknown.
         package var disk: DiskRoom?
@@ -100,10 +100,10 @@ package struct ClusterReport: Sendable, Equatable {
     package var source: String
 
     package var exitCode: Int32 { level.exitCode }
-    /// Tells a healthy cluster that differs from its inventory apart from one that matches it.
+    /// Distinguishes a healthy cluster with drift from one that matches its inventory.
     package var detailedExitCode: Int32 { level == .healthy && !drift.isEmpty ? 10 : level.exitCode }
 
-    /// What is known apart from the members' own answers.
+    /// Everything known besides the members' own responses.
     package struct Evidence: Sendable, Equatable {
         /// Nil when none can be read.
         package var ledger: Ledger?
@@ -112,37 +112,36 @@ package struct ClusterReport: Sendable, Equatable {
         /// The remaining validity of each host's certificate in seconds. A host without an entry has none that can be read. Nil
         /// when the certificates are on other hosts.
         package var certificates: [String: Int64]?
-        /// The same, from the agents' public pages.
+        /// The same, from the agents' public metrics endpoints.
         package var toldCertificates: [String: Int64] = [:]
         /// The remaining validity of the agents' own certificates in seconds, by host.
         package var identities: [String: Int64] = [:]
-        /// Hosts whose agents did not answer, so that their certificates are unknown.
+        /// Hosts whose agents are unreachable, so their certificates are unknown.
         package var silentAgents: Set<String> = []
         /// The state of each unit that is not running, by host.
         package var units: [String: String] = [:]
         /// For members in version slots, by host: the slot that runs, and the one that is started next.
         package var slots: [String: Slots] = [:]
-        /// How long each member waits for its disk, by host, as it told its agent.
+        /// Each member's p99 fsync latency in nanoseconds, by host.
         package var syncTimes: [String: UInt64] = [:]
-        /// The age of the last answer of members that are silent now, in seconds.
+        /// For members that are now unreachable: the age of their last response, in seconds.
         package var ages: [String: Int64] = [:]
         /// The file system with each member's data, by host.
         package var disks: [String: DiskRoom] = [:]
-        /// None of the agents answered.
+        /// No agent is reachable.
         package var isBlind = false
         /// The command that makes the cluster match the inventory.
         package var applyCommand = "covey up"
-        /// How agents have dealt with the inventory files on their hosts.
+        /// Informational notes from agents, such as the reconciler's status.
         package var news: [String] = []
-        /// By host: what endangers its member; how the host differs from the inventory; and settings of its own, which are left
-        /// alone.
+        /// By host: problems that endanger its member. `differences` lists its drift, and `ownSettings` its local overrides.
         package var troubles: [String: [String]] = [:]
         /// Like `troubles`, for problems that do not endanger the member yet.
         package var warnings: [String: [String]] = [:]
         package var differences: [String: [String]] = [:]
         package var ownSettings: [String: [String]] = [:]
         package var observed: UInt64?
-        /// The generation that the inventory in effect has; 0 when it has none, or when nobody says it.
+        /// The generation of the inventory in effect; 0 if it has none or is unknown.
         package var generationInEffect: Int64 = 0
 
         package init(
@@ -220,14 +219,14 @@ package struct ClusterReport: Sendable, Equatable {
         if let open = inventory.openTraffic { notes.append(open) }
         notes += evidence.news
         for (host, slots) in evidence.slots.sorted(by: { $0.key < $1.key }) where slots.runs != slots.next {
-            let runs = slots.runs.isEmpty ? "the program that was installed" : slots.runs
-            notes.append("\(host) runs \(runs) and is started with \(slots.next) next: \(evidence.applyCommand)")
+            let runs = slots.runs.isEmpty ? "the packaged binary" : slots.runs
+            notes.append("\(host) runs \(runs) and will run \(slots.next) after its next restart: \(evidence.applyCommand)")
         }
         let running = evidence.slots.filter { !$0.value.runs.isEmpty }.sorted { $0.key < $1.key }
         let programs = Dictionary(grouping: running, by: \.value.runs).sorted { $0.key < $1.key }
         if programs.count > 1 {
             let list = programs.map { "\($0.value.map(\.key).joined(separator: ", ")) \($0.key)" }.joined(separator: "; ")
-            drift.append("members run different programs (\(list)): covey upgrade continues, covey rollback goes back")
+            drift.append("members run different releases (\(list)): finish with covey upgrade, or revert with covey rollback")
         }
         judgeSilence(evidence.silentAgents)
         for (host, troubles) in evidence.troubles.sorted(by: { $0.key < $1.key }) {
@@ -237,7 +236,7 @@ package struct ClusterReport: Sendable, Equatable {
             for warning in warnings { worsen(.degraded, "\(host): \(warning)") }
         }
         for (host, files) in evidence.ownSettings.sorted(by: { $0.key < $1.key }) {
-            notes.append("\(host) has settings of its own: \(files.joined(separator: "; "))")
+            notes.append("\(host) has local overrides: \(files.joined(separator: "; "))")
         }
         for (host, differences) in evidence.differences.sorted(by: { $0.key < $1.key }) {
             drift += differences.map { "\(host): \($0)" }
@@ -255,7 +254,7 @@ package struct ClusterReport: Sendable, Equatable {
                     + "\(evidence.applyCommand) applies it")
         }
         if ledger.state == .pending {
-            worsen(.unknown, "its bootstrap was interrupted; \(evidence.applyCommand) continues it")
+            worsen(.unknown, "the bootstrap was interrupted; \(evidence.applyCommand) continues it")
         }
     }
 
@@ -274,7 +273,7 @@ package struct ClusterReport: Sendable, Equatable {
         }
     }
 
-    /// Tells what to change in the inventory so that it matches the cluster.
+    /// Describes how to change the inventory so that it matches the membership.
     private static func differences(_ inventory: Inventory, _ ledger: Ledger) -> [String] {
         var found: [String] = []
         for host in inventory.hosts where ledger.has(host) != (host.role == .voter) {
@@ -302,20 +301,20 @@ package struct ClusterReport: Sendable, Equatable {
         if votersHealthy < quorum, cannotTell(voting) {
             worsen(
                 .unknown,
-                "no member answers, so it is unknown whether they serve: this machine may be cut off, or shows the wrong certificates")
+                "no member is reachable, so the cluster's state is unknown: check this machine's network and client certificate")
         } else if votersHealthy < quorum {
             worsen(.noQuorum, "\(votersHealthy) of \(voters) voters are healthy, \(quorum) are needed")
-            // A member that answers but has no leader only waits for the others.
+            // A member that responds but has no leader is only waiting for the others.
             let silent = voting.filter { $0.view?.facts == nil }.map(\.host.name)
             let needed = quorum - (voters - silent.count)
             reasons.append(
                 needed > 0
-                    ? "\(needed) of these bring it back: \(silent.joined(separator: ", "))"
-                    : "\(voters - silent.count) of \(voters) answer, and they elect no leader. "
-                        + "Whether they reach each other: covey certs verify"
+                    ? "to restore quorum, bring back \(needed) of: \(silent.joined(separator: ", "))"
+                    : "\(voters - silent.count) of \(voters) are reachable but cannot elect a leader. Check the connections between "
+                        + "them: covey certs verify"
             )
         } else if leader == nil {
-            worsen(.noQuorum, "no healthy voter leads")
+            worsen(.noQuorum, "no healthy voter is the leader")
         } else if votersHealthy < voters {
             let level: Level = tolerance == 0 && voters - quorum > 0 ? .atRisk : .degraded
             worsen(level, "\(voters - votersHealthy) of \(voters) voters are missing; \(tolerance) more may fail")
@@ -325,35 +324,35 @@ package struct ClusterReport: Sendable, Equatable {
         for row in silent {
             guard case .unreachable(let reason)? = row.view?.health else { continue }
             let unit = row.unit.map { "; its unit is \($0)" } ?? ""
-            reasons.append("\(row.host.name) does not answer: \(reason)\(unit)")
+            reasons.append("\(row.host.name) is unreachable: \(reason)\(unit)")
         }
         for row in rows where row.isMember {
             if case .unhealthy(let reason)? = row.view?.health { reasons.append("\(row.host.name): \(reason)") }
             judge(row, inventory)
         }
         let ids = Set(rows.filter(\.isMember).compactMap { $0.view?.facts?.clusterID })
-        if ids.count > 1 { worsen(.unknown, "members are of \(ids.count) different clusters") }
+        if ids.count > 1 { worsen(.unknown, "members belong to \(ids.count) different clusters") }
         if let id = ids.first, ids.count == 1, !clusterID.isEmpty, UInt64(clusterID, radix: 16) != id {
-            worsen(.unknown, "cluster \(String(id, radix: 16)) answers, the ledger says \(clusterID)")
+            worsen(.unknown, "cluster ID mismatch: members report \(String(id, radix: 16)), the ledger has \(clusterID)")
         }
     }
 
-    /// No member was heard, and those whose state is unknown would be enough for a quorum. A member is known to be down when its
-    /// host refuses connections, or when its agent says so.
+    /// No member responded, and those in an unknown state could form a quorum. A member is known to be down only if its host refuses
+    /// connections or its agent reports so.
     private func cannotTell(_ voting: [Row]) -> Bool {
         guard voting.allSatisfy({ $0.view?.facts == nil || $0.age != nil }) else { return false }
         return voting.count(where: { $0.view?.isAnswering != true && $0.view?.isRefused != true && $0.unit == nil }) >= quorum
     }
 
-    /// Nobody has looked at the disk, the files and the certificates of a member whose agent is silent, so it is not said to be well.
+    /// If a member's agent is unreachable, its disk, files and certificates are unchecked, so the cluster is not reported healthy.
     private mutating func judgeSilence(_ agents: Set<String>) {
         let unseen = rows.filter { $0.isMember && $0.view?.isAnswering == true && agents.contains($0.host.name) }.map(\.host.name)
-        for host in agents.sorted() where !unseen.contains(host) { notes.append("the agent of \(host) does not answer") }
+        for host in agents.sorted() where !unseen.contains(host) { notes.append("the agent on \(host) is unreachable") }
         guard !unseen.isEmpty else { return }
-        let who = unseen.count == 1 ? "the agent of \(unseen[0]) does" : "the agents of \(unseen.joined(separator: ", ")) do"
+        let who = unseen.count == 1 ? "the agent on \(unseen[0]) is" : "the agents on \(unseen.joined(separator: ", ")) are"
         worsen(
             .degraded,
-            "\(who) not answer, so nobody looks after disks, files and certificates there. On the host: systemctl status covey-agent")
+            "\(who) unreachable, so disks, files and certificates there are not monitored. On the host: systemctl status covey-agent")
     }
 
     private mutating func judge(_ row: Row, _ inventory: Inventory) {
@@ -363,14 +362,15 @@ package struct ClusterReport: Sendable, Equatable {
             if let time = row.syncTime, time > inventory.syncTimeRefused {
                 worsen(
                     .atRisk,
-                    "\(host): its disk is slow, 1 of 100 syncs of its log takes \(time / 1_000_000) ms or more; "
-                        + "\(inventory.syncTimeRefused / 1_000_000) ms are allowed at most (storage.maxFsyncP99)")
+                    "\(host): its disk is slow: p99 WAL fsync latency is \(time / 1_000_000) ms, the limit is "
+                        + "\(inventory.syncTimeRefused / 1_000_000) ms (2.5 x storage.maxFsyncP99)"
+                )
             }
             for error in facts.errors { worsen(.atRisk, "\(host): \(error)") }
             if facts.storeBytes > inventory.quotaBytes / 5 * 4 {
                 worsen(
                     .atRisk,
-                    "\(host): the store has \(SizeText.format(facts.storeBytes)) of \(SizeText.format(inventory.quotaBytes))"
+                    "\(host): the database uses \(SizeText.format(facts.storeBytes)) of its \(SizeText.format(inventory.quotaBytes)) quota"
                 )
             }
         }
@@ -382,7 +382,7 @@ package struct ClusterReport: Sendable, Equatable {
         case nil: worsen(.atRisk, "\(host): its certificate cannot be read")
         case .some(let left) where left <= 0: worsen(.atRisk, "\(host): its certificate has expired")
         case .some(let left) where left < min(Self.certificateWarning, inventory.leafLifetime / GoDuration.second / 4):
-            worsen(.atRisk, "\(host): its certificate is valid for \(Self.age(left)) more")
+            worsen(.atRisk, "\(host): its certificate expires in \(Self.age(left))")
         default: break
         }
     }

@@ -12,6 +12,6 @@ extension AgentPB.HostDifference {
             if !names.contains(name) { names.append(name) }
         }
         let rest = names.count > 4 ? " and \(names.count - 4) more" : ""
-        return "\(what) has other settings: \(names.prefix(4).joined(separator: ", "))\(rest)"
+        return "\(what) differs in: \(names.prefix(4).joined(separator: ", "))\(rest)"
     }
 }

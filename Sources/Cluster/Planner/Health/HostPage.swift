@@ -1,11 +1,10 @@
-// Reads the metrics that every agent publishes about its host: how long the member waits for its disk, what endangers it, and
-// whether somebody changed the host. It serves readers without an identity that agents would accept: `covey status` on a host, and
-// the agents themselves when they look at their clusters.
+// Parses the metrics that every agent publishes about its host: fsync latency, health findings and drift. It is for callers without a
+// certificate that agents accept: `covey status` on a host, and agents that observe their cluster.
 
 import Protobuf
 
 package struct HostPage: Sendable, Equatable {
-    /// How long the member's disk takes to sync, in nanoseconds; nil when the member writes too little to tell.
+    /// The member's fsync latency in nanoseconds; nil if it writes too little to measure.
     package var syncTime: UInt64?
     package var troubles: [Trouble] = []
     /// The number of ways in which the host differs from the inventory.
@@ -15,9 +14,9 @@ package struct HostPage: Sendable, Equatable {
     /// The remaining validity of the member's certificate that expires first, in seconds.
     package var certificate: Int64?
 
-    /// The port of every agent's public page.
+    /// The port of every agent's public metrics endpoint.
     package static let port = 2377
-    /// The port of the page for browsers, which only the host itself can reach.
+    /// The port of the status page, which is reachable only from the host itself.
     package static let browserPort = 2374
 
     package static let syncFamily = "covey_member_sync_seconds"
@@ -46,14 +45,14 @@ package struct HostPage: Sendable, Equatable {
 }
 
 extension ClusterReport.Evidence {
-    /// Fills in what the public pages say, for callers that cannot ask the agents themselves.
+    /// Adds the agents' public metrics, for callers that cannot call the agent API.
     package mutating func take(_ pages: [String: HostPage]) {
         for (host, page) in pages {
             if let time = page.syncTime { syncTimes[host] = time }
             if let disk = page.disk { disks[host] = disk }
             if let left = page.certificate { toldCertificates[host] = left }
             for trouble in page.troubles { take(host, trouble.verdict, trouble.text) }
-            if page.differences > 0 { differences[host] = ["it differs from the inventory in \(page.differences) ways"] }
+            if page.differences > 0 { differences[host] = ["differences from the inventory: \(page.differences)"] }
         }
     }
 
@@ -65,7 +64,7 @@ extension ClusterReport.Evidence {
         }
     }
 
-    /// Takes over what the host's agent observed.
+    /// Adds what the host's agent observed.
     package mutating func take(_ host: String, _ seen: AgentPB.ObserveResponse) {
         for one in seen.troubles { take(host, one.verdict, one.remedy.isEmpty ? one.evidence : "\(one.evidence): \(one.remedy)") }
         if !seen.differences.isEmpty {

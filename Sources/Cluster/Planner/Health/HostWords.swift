@@ -1,5 +1,5 @@
-// What an agent finds wrong on its own host, in full sentences with the remedy. Other hosts learn only the names of the troubles
-// (`HostPage`). `covey status` on the host reads these sentences from the agent's status page, so that both say the same.
+// An agent's findings about its own host, as full messages with remedies. Other hosts see only the names of the findings (`HostPage`).
+// `covey status` on the host reads the messages from the agent's status page, so both show the same text.
 
 import JSON
 import Protobuf
@@ -42,8 +42,7 @@ package struct HostWords: Sendable, Equatable {
 }
 
 extension ClusterReport.Evidence {
-    /// Takes the troubles of all members from their hosts' pages. For this host, the full sentences of its own agent are used where
-    /// there are any.
+    /// Adds the findings of all hosts from their metrics. For this host, the local agent's full messages are used if available.
     package mutating func take(_ pages: [String: HostPage], _ own: HostWords?) {
         var pages = pages
         if let own {

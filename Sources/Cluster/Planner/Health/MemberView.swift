@@ -7,7 +7,7 @@ import Primitives
 package struct MemberView: Sendable, Equatable {
     package enum Health: Sendable, Equatable {
         case healthy
-        /// The member answers, and says why it cannot serve.
+        /// The member is reachable and reports why it cannot serve.
         case unhealthy(String)
         case unreachable(String)
 
@@ -16,15 +16,15 @@ package struct MemberView: Sendable, Equatable {
             switch self {
             case .healthy: "healthy"
             case .unhealthy(let reason): "unhealthy: \(reason)"
-            case .unreachable(let reason): "does not answer: \(reason)"
+            case .unreachable(let reason): "unreachable: \(reason)"
             }
         }
     }
 
     package var health: Health
-    /// Nil when the member does not answer.
+    /// Nil if the member is unreachable.
     package var facts: Facts?
-    /// The host answers, but nothing listens at the port.
+    /// The connection was refused: the host is up, but nothing listens on the port.
     package var isRefused = false
 
     package init(health: Health, facts: Facts? = nil, isRefused: Bool = false) {
@@ -76,8 +76,8 @@ extension MemberView.Facts {
 }
 
 extension MemberView {
-    /// The lag from which a member counts as behind, in entries. It is more than clocks and the network between two answers
-    /// explain, and little enough to catch up at once.
+    /// The lag, in entries, above which a member counts as behind. It exceeds the skew between two status responses, and is small enough to
+    /// catch up immediately.
     package static let lagMax: UInt64 = 250
 }
 

@@ -1,5 +1,5 @@
-// Dangers to a member that its own reports do not show. The agent looks for them (HostTroubles), and they appear in `covey status`,
-// in `covey doctor`, in the metrics and in the journal.
+// Problems that a member does not report itself. The agent checks for them (HostTroubles), and they appear in `covey status`, `covey
+// doctor`, the metrics and the journal.
 
 import Protobuf
 
@@ -25,7 +25,7 @@ package enum Trouble: String, Sendable, CaseIterable {
         }
     }
 
-    /// What keeps `covey apply` from saying that nothing is to be done. Restarts count until a server has come to rest.
+    /// Whether the finding prevents `covey apply` from reporting "Nothing to do". Restarts count only while the member is unhealthy.
     package func isReason(isHealthy: Bool) -> Bool {
         switch self {
         case .disk, .data, .damagedData, .foreignData, .oldData: true
@@ -34,12 +34,12 @@ package enum Trouble: String, Sendable, CaseIterable {
         }
     }
 
-    /// An operation stops a member and sets its data aside before the ledger says that it is removed or made anew.
+    /// Whether missing data is expected: an operation stops a member and quarantines its data before it updates the ledger.
     package static func isDataAway(by operation: AgentPB.Operation?, _ unit: AgentPB.UnitState?) -> Bool {
         operation?.state == "open" && (unit?.mainProcess ?? 0) == 0
     }
 
-    /// For who knows no more than its name.
+    /// A generic message, for callers that know only the finding's name.
     package var text: String {
         switch self {
         case .disk: "the disk with its data is full"

@@ -1,4 +1,4 @@
-// The clients that ask most of a cluster, from what each member says of its own (`/covey/load`).
+// The busiest clients of a cluster, summed over each member's `/covey/load`.
 
 import JSON
 import Primitives
@@ -25,7 +25,7 @@ package struct BusyClients: Sendable {
 
     package init() {}
 
-    /// Adds one member's answer. Its first one has no clients, because it only begins to count.
+    /// Adds one member's response. A member's first response is empty, because the request starts the counting.
     package mutating func add(_ page: JSONValue) {
         guard let time = page["nanoseconds"]?.int64, time > 0 else { return }
         func rate(_ client: JSONValue, _ name: String) -> Double { Double(client[name]?.int64 ?? 0) * 1e9 / Double(time) }

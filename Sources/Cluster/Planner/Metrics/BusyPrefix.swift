@@ -1,5 +1,5 @@
-// Where most was written in the last hour, and what grew or shrank, as members tell in their metrics. All of them apply the same
-// changes, but one that was started a minute ago has seen little: the one that has seen most is believed.
+// Bytes written and growth per key prefix in the last hour, from the members' metrics. All members apply the same changes, but a recently
+// restarted one has counted less, so the member with the highest total is used.
 
 import JSON
 

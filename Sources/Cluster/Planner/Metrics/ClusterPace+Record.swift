@@ -30,12 +30,12 @@ extension ClusterPace {
     }
 }
 
-/// Ask an agent for the points of the plots that it has kept.
+/// Requests the plot history that an agent has stored.
 package struct LastHours: PlainOrder {
     package static let name = "last-hours"
     package init() {}
 
-    /// The facts of the answer.
+    /// Encodes the points as the response's result.
     package static func facts(_ points: [ClusterPace]) -> JSONValue { .string(Base64.encode(points.flatMap(\.record))) }
 
     package static func points(_ facts: JSONValue) -> [ClusterPace] {

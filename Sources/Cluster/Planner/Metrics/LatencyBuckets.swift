@@ -25,8 +25,8 @@ package struct LatencyBuckets: Sendable, Equatable {
 
     package var total: UInt64 { all.last?.count ?? 0 }
 
-    /// The requests since the earlier reading. Nil when the counters started anew in between. Any smaller count shows that; the sum
-    /// does not, because it may be larger at a member that is much slower now.
+    /// The requests since the earlier reading. Nil if the counters were reset in between. Any smaller bucket count reveals that; the total
+    /// does not, because it may already have grown past its earlier value.
     package func since(_ earlier: LatencyBuckets) -> LatencyBuckets? {
         guard all.count == earlier.all.count else { return nil }
         var between = LatencyBuckets()

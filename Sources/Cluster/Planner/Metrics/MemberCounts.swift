@@ -1,5 +1,5 @@
-// The few counters in a member's metrics that show how busy it is and how long clients wait for it. Two readings make a
-// `MemberPace`. The names are etcd's, so this works for etcd members, too.
+// The counters in a member's metrics that describe load and latency. Two readings give a `MemberPace`. The metric names are etcd's, so this
+// works for etcd members too.
 
 package struct MemberCounts: Sendable, Equatable {
     package var puts = 0.0
@@ -13,17 +13,17 @@ package struct MemberCounts: Sendable, Equatable {
     package var watchers = 0.0
     package var memoryBytes = 0.0
     package var processorSeconds = 0.0
-    /// The latency of writes, from the proposal to the answer.
+    /// Write latency, from proposal to response.
     package var writes = LatencyBuckets()
     /// The latency of the log's syncs.
     package var syncs = LatencyBuckets()
 
-    /// Only Covey's members tell.
+    /// Only Covey members report these.
     package var prefixes: [String: BusyPrefix] = [:]
     /// With authentication on, members report prefixes only to users who may read all keys.
     package var isAuthEnabled = false
 
-    /// Nil when the page is not a member's.
+    /// Nil if the text is not a member's metrics.
     package init?(_ page: [UInt8]) {
         var isMember = false
         for line in page.split(separator: 0x0a) where line.first != UInt8(ascii: "#") {

@@ -1,5 +1,5 @@
-// Shows how busy members are and how long clients wait for them, from the difference of two readings of their counters. The sum for
-// the whole cluster is one point of the plots on the status page.
+// A member's request rates and latencies, computed from two readings of its counters. The aggregate for the cluster is one point in the
+// plots of the status page.
 
 package struct MemberPace: Sendable, Equatable {
     /// Writes a second.
@@ -26,7 +26,7 @@ package struct MemberPace: Sendable, Equatable {
         writes = (now.puts - before.puts + now.deletions - before.deletions) / seconds
         reads = (now.ranges - before.ranges) / seconds
         slowRequests = max(0, now.slowRequests - before.slowRequests) / seconds
-        // A kind of request appears on the page only after its first request, and then the page has more buckets than before.
+        // A request type appears in the metrics only after its first request, so the number of buckets can grow.
         writeTime = (now.writes.since(before.writes) ?? now.writes).quantile(0.99)
         syncTime = syncs.quantile(0.99)
         leaderChanges = now.leaderChanges - before.leaderChanges
@@ -38,13 +38,13 @@ package struct MemberPace: Sendable, Equatable {
     }
 }
 
-/// Computes the pace of members from repeated readings of their counters.
+/// Computes the members' rates from repeated readings of their counters.
 package struct PaceWatch: Sendable {
     private var last: [String: (counts: MemberCounts, at: UInt64)] = [:]
 
     package init() {}
 
-    /// The pace of each member since its previous look; the first look gives none. `now`: monotonic nanoseconds.
+    /// Each member's rates since its previous reading; the first reading gives none. `now`: monotonic nanoseconds.
     package mutating func saw(_ counts: [String: MemberCounts], at now: UInt64) -> [String: MemberPace] {
         var paces: [String: MemberPace] = [:]
         for (member, counts) in counts {
@@ -71,12 +71,12 @@ package struct ClusterPace: Sendable, Equatable {
     package var storeBytes: Float
     package var leaderChanges: Float
 
-    /// Nil when no member reports a pace.
+    /// Nil if no member has rates.
     package init?(_ members: [String: MemberPace], time: Int64) {
         guard !members.isEmpty else { return nil }
         func most(_ value: (MemberPace) -> Double?) -> Float { Float(members.values.compactMap(value).max() ?? -1) }
         self.time = time
-        // Every member applies every write, so the highest number counts; each answers its own reads, so those are added.
+        // Every member applies every write, so writes take the maximum. Each serves its own reads, so reads are summed.
         writes = most(\.writes)
         reads = Float(members.values.reduce(0) { $0 + $1.reads })
         writeTime = most(\.writeTime)

@@ -1,5 +1,4 @@
-// The output of `covey top`: the verdict of `covey status`, one row for each member, and the key prefixes that change most, if
-// somebody counts them. The clients that ask most follow where members tell them.
+// The output of `covey top`: the cluster's health, one row per member, and the busiest key prefixes and clients if available.
 
 import CLI
 import JSON
@@ -8,7 +7,7 @@ import Primitives
 package struct PaceTable: Sendable {
     package var report: ClusterReport
     package var paces: [String: MemberPace]
-    /// Changes a second by prefix, the busiest first; nil when nobody counts them.
+    /// Changes per second by prefix, the busiest first; nil if they are not being counted.
     package var prefixes: [(prefix: String, rate: Double)]?
 
     /// What grew most in the last hour comes first.

@@ -1,10 +1,10 @@
-// Remembers which voters were behind recently. Each agent looks regularly, and a command asks all agents. The gate CAUGHTUP refuses
-// changes while a member has only just caught up, because it may fall behind again.
+// Tracks which voters lagged recently. Each agent polls regularly, and a command queries all agents. The CAUGHTUP check refuses changes
+// while a member has only just caught up, because it may fall behind again.
 
 import Protobuf
 
 package struct LagWatch: Sendable {
-    /// Members must have been level for this many seconds. Agents look this often, each at its own times.
+    /// Members must have been caught up for this many seconds. Agents poll at this interval, independently of each other.
     package static let quiet: Int64 = 10
 
     /// All members that were behind are kept, because the one furthest behind may be the one that leaves.
@@ -12,13 +12,13 @@ package struct LagWatch: Sendable {
 
     package init() {}
 
-    /// `lags`: how many entries each voter that answered is behind.
+    /// `lags`: how many entries each reachable voter is behind.
     package mutating func saw(_ lags: [String: UInt64], at: UInt64) {
         behind = behind.filter { Self.seconds(from: $0.value.at, to: at) < Self.quiet }
         for (name, lag) in lags where lag > MemberView.lagMax { behind[name] = (lag, at) }
     }
 
-    /// The answer for a caller: the members that have not been level for long enough.
+    /// The members that have not been caught up for long enough.
     package func told(at now: UInt64) -> [AgentPB.Straggler] {
         behind.sorted { $0.key < $1.key }
             .map { AgentPB.Straggler(name: $0.key, lag: $0.value.lag, seconds: Self.seconds(from: $0.value.at, to: now)) }
@@ -27,7 +27,7 @@ package struct LagWatch: Sendable {
 
     /// The stragglers that matter, according to all agents. The one seen last comes first.
     package static func stragglers(of agents: [AgentPB.ObserveResponse], among names: Set<String>) -> [AgentPB.Straggler] {
-        // An agent cannot have looked in the future.
+        // Clamp negative ages, which would lie in the future.
         agents.flatMap(\.stragglers)
             .map { AgentPB.Straggler(name: $0.name, lag: $0.lag, seconds: max(0, $0.seconds)) }
             .filter { names.contains($0.name) }

@@ -1,5 +1,4 @@
-// Decides how long to wait before a member that ended is started again: a moment at first, then longer each time, and only a moment
-// again after it has run well for a while.
+// Exponential backoff for restarting a member that exited. It resets after the member has run for a while.
 
 package struct RestartPolicy: Sendable, Equatable {
     package static let firstDelay: UInt64 = 500_000_000

@@ -1,4 +1,4 @@
-// Notices a server that crashes again and again. Its supervisor counts all restarts; only the recent ones matter here.
+// Detects a crash loop. The supervisor counts all restarts; only recent ones matter here.
 
 package struct RestartWatch: Sendable, Equatable {
     /// The length of the window in seconds, and how many restarts within it mean that the server keeps failing.
@@ -10,7 +10,7 @@ package struct RestartWatch: Sendable, Equatable {
 
     package init() {}
 
-    /// `restarts`: the supervisor's count, which starts anew when a person starts the server.
+    /// `restarts`: the supervisor's count, which a manual start resets.
     package mutating func saw(_ restarts: UInt32, at now: Int64) {
         defer { last = restarts }
         times.removeAll { now - $0 > Self.window }

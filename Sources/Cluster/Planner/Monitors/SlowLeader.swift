@@ -1,13 +1,12 @@
-// Decides whether a leader with a slow disk should hand over, and to whom. Every write waits for the leader or for a majority of
-// the others, so one slow disk costs all clients time when it is the leader's, and none when it is a follower's. Each agent judges
-// only its own member, so two agents never move the leader at once.
+// Decides whether a leader with a slow disk should transfer leadership, and to whom. A slow disk delays every write if it is the leader's,
+// and none if it is a follower's. Each agent evaluates only its own member, so two agents never move the leader at once.
 
 import Inventory
 
 package struct SlowLeader: Sendable {
-    /// The disk must have been slow at this many consecutive looks, ten seconds apart, so that a short burst does not count.
+    /// The disk must be slow in this many consecutive samples, ten seconds apart, so that a short burst does not count.
     package static let looksMin = 4
-    /// The pause between two attempts. Without it the leader would keep moving in a cluster whose disks take turns at being slow.
+    /// The minimum time between two transfers. It prevents flapping when several disks are intermittently slow.
     package static let pause: UInt64 = 600_000_000_000
 
     package struct Voter: Sendable, Equatable {

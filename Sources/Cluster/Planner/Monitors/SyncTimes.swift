@@ -1,13 +1,12 @@
-// Finds out how slow a member's disk is from the member's own histogram of log syncs. No test has to write to a disk that is in
-// use.
+// Measures a member's disk latency from its own WAL fsync histogram, so no benchmark has to write to a disk that is in use.
 
 import Primitives
 
 package struct SyncTimes: Sendable {
     package static let family = "etcd_disk_wal_fsync_duration_seconds_bucket{le=\""
-    /// Fewer syncs say nothing about the slowest one in a hundred, unless they are few because each takes so long.
+    /// Fewer syncs give no meaningful p99, unless there are few because each takes so long.
     package static let syncsMin: UInt64 = 100
-    /// A member that waits for its disk for more than one part in this many of the time has a slow disk.
+    /// A disk is slow if the member spends more than 1/`waitingShare` of its time waiting for it.
     private static let waitingShare: UInt64 = 4
     private static let span: UInt64 = 70_000_000_000
 
@@ -21,7 +20,7 @@ package struct SyncTimes: Sendable {
 
     package init() {}
 
-    /// Takes a page of metrics. When the member was restarted, its counts begin at zero, so earlier looks are dropped.
+    /// Records a scrape of the metrics. A restart resets the counters, so earlier samples are then dropped.
     package mutating func saw(_ page: String, at now: UInt64) {
         var buckets = LatencyBuckets()
         for line in page.split(separator: "\n") { if let (bound, count) = Self.bucket(line) { buckets.add(bound, count) } }
@@ -31,8 +30,8 @@ package struct SyncTimes: Sendable {
         looks.removeAll { now &- $0.at > Self.span }
     }
 
-    /// The 99th percentile of the syncs in the last minute, in nanoseconds; nil when there were too few, or no recent look. When
-    /// there were few because the member was waiting for its disk all the time, it is a lower bound of the median instead.
+    /// The p99 fsync latency of the last minute, in nanoseconds; nil if there were too few syncs or no recent sample. If there were few
+    /// because each was slow, returns a lower bound of the median instead.
     package func slowest(at now: UInt64) -> UInt64? {
         guard let first = looks.first, let last = looks.last, now &- last.at < Self.span,
             let buckets = last.buckets.since(first.buckets), buckets.total > 0
@@ -52,7 +51,7 @@ package struct SyncTimes: Sendable {
         return nanoseconds(waited) > time / waitingShare ? nanoseconds(half) : nil
     }
 
-    /// The result is capped at about a century, so that no page can cause an overflow.
+    /// Capped at about a century, so that bad metrics cannot cause an overflow.
     private static func nanoseconds(_ seconds: Double) -> UInt64 { UInt64(min(max(0, seconds), 3e9) * 1e9) }
 
     private static func bucket(_ line: Substring) -> (bound: Double, count: UInt64)? {

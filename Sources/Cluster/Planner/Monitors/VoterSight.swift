@@ -1,12 +1,11 @@
-// How well the members reach each other, as opposed to how well the operator reaches them. A voter that is cut off from the others
-// still answers the operator, but does not count for the quorum.
+// Connectivity between members, as opposed to from the operator. A voter that is partitioned from its peers still responds to the
+// operator, but does not count towards the quorum.
 //
-//     h1 <-> h2      h3 answers us, and sees nobody. The operator reaches three of three; the cluster can lose none:
-//        h3          without h1 or h2 nobody is left to agree with.
+//     h1 <-> h2      h3 responds to the operator but reaches no peer. All three look healthy, yet the cluster
+//        h3          loses quorum if h1 or h2 fails.
 
 package struct VoterSight: Sendable, Equatable {
-    /// For each member that answered, the members it is connected with. A member that does not answer the operator is judged by the
-    /// answers of the others.
+    /// For each member that responded, the peers it is connected to. Members that did not respond are assessed from the others' reports.
     package var seen: [UInt64: Set<UInt64>] = [:]
 
     package init(seen: [UInt64: Set<UInt64>] = [:]) {

@@ -1,5 +1,5 @@
-// Tells people why a command is waiting: after three seconds, again when the reason changes, and otherwise every half minute. It
-// also notices when waiting is pointless because a server crashes again and again.
+// Reports why a command is waiting: after three seconds, again when the reason changes, and otherwise every 30 seconds. It also detects
+// that waiting is pointless because a server is in a crash loop.
 
 import Protobuf
 
@@ -16,7 +16,7 @@ package struct Waiting: Sendable {
 
     package init(since now: UInt64) { began = now }
 
-    /// Whether it is time to look for the reason again.
+    /// Whether it is time to check the reason again.
     package func isDue(at now: UInt64) -> Bool {
         guard let toldAt else { return now - began >= Self.silence }
         return now - toldAt >= Self.changed
@@ -26,14 +26,14 @@ package struct Waiting: Sendable {
     package mutating func line(_ reason: String, at now: UInt64) -> String? {
         guard isDue(at: now), reason != told || now - (toldAt ?? 0) >= Self.unchanged else { return nil }
         (toldAt, told) = (now, reason)
-        return "waits (\((now - began) / 1_000_000_000) s): \(reason)"
+        return "waiting (\((now - began) / 1_000_000_000) s): \(reason)"
     }
 }
 
 /// A server that is starting, observed repeatedly through its supervisor.
 package struct Starting: Sendable {
-    /// How many times the server may end before the wait is given up, and at how many looks in a row it must be down. At the first
-    /// look, a start that was ordered may not have begun yet.
+    /// How often the server may exit before the wait is abandoned, and in how many consecutive polls it must be down. At the first poll, a
+    /// requested start may not have begun yet.
     package static let endsMax: UInt32 = 3
     private static let looksDown = 5
 
@@ -52,30 +52,30 @@ package struct Starting: Sendable {
         let ends = unit.restarts - (first ?? unit.restarts)
         first = first ?? unit.restarts
         down = unit.active == "inactive" || unit.active == "failed" ? down + 1 : 0
-        if ends >= endsMax { return "its server ended \(ends) times since it was started\(unit.said)" }
+        if ends >= endsMax { return "its server exited \(ends) times since it was started\(unit.said)" }
         return down >= Self.looksDown ? "its server is \(unit.active), exit \(unit.exitStatus)\(unit.said)" : nil
     }
 }
 
 extension AgentPB.UnitState {
-    /// The last words of the server, to be appended to a sentence.
-    package var said: String { lastWords.isEmpty ? "" : "; it said: \(lastWords)" }
+    /// The server's last log message, formatted to be appended to a sentence.
+    package var said: String { lastWords.isEmpty ? "" : "; last log message: \(lastWords)" }
 
     /// `activating (auto-restart)`
     package var words: String { "\(active)\(sub.isEmpty || sub == active ? "" : " (\(sub))")" }
 }
 
 extension AgentPB.Operation {
-    /// An operator may be waiting for a member that fetches its data, which is not a step.
+    /// Seconds without a step after which an operation may be abandoned. Waiting for a member to catch up is not a step.
     private static let atWork: Int64 = 120
 
-    /// Advice for the one who came second, who must not give up an operation on which somebody is still working.
+    /// Advice for a caller that finds the cluster locked. It must not suggest aborting an operation that is still running.
     package func advice(now: Int64) -> String {
         let idle = max(0, now - changed)
-        let wait = "Wait until it has ended (covey op show \(id)), then try again."
+        let wait = "Wait for the operation to finish (covey op show \(id)), then try again."
         guard idle >= Self.atWork else { return wait }
         return wait
-            + "\nIts last step was \(ClusterReport.age(idle)) ago. If nobody is working on it, continue it: covey op resume \(id); "
-            + "or give it up: covey op abort \(id)"
+            + "\nIts last step was \(ClusterReport.age(idle)) ago. If it is no longer running, resume it: covey op resume \(id); "
+            + "or abort it: covey op abort \(id)"
     }
 }

@@ -1,9 +1,9 @@
-// Decides whether this agent may change the cluster to match the inventory file on its host, or what it has to wait for. The
-// decision depends only on what all agents said. With the same answers every agent decides the same, so that at most one of them
-// acts; where their answers differ, epochs keep two from acting.
+// Decides whether this agent may reconcile the cluster with the inventory file on its host, or what it must wait for. The decision depends
+// only on the agents' reports. Given the same reports, all agents choose the same coordinator; if the reports differ, the lock's epoch
+// prevents two from acting.
 //
-// Nothing begins unless every host named in the file answers and has the same file with the same generation. Changes that cannot be
-// undone, and unexpected changes of the membership, are left to an operator.
+// Nothing starts unless every host in the file is reachable and has the same file and generation. Irreversible changes and unexpected
+// membership changes are left to an operator.
 
 import Inventory
 import Protobuf
@@ -23,10 +23,10 @@ package struct ConvergenceRules: Sendable {
         /// The reason for a pause; nil when the cluster is not paused.
         package var paused: String?
         package var needsRestart = false
-        /// What somebody changed on the host by hand.
+        /// Manual changes (drift) on the host.
         package var differences: [String] = []
         package var hadLedger = false
-        /// The tokens of the clusters whose data was set aside on the host.
+        /// The tokens of the clusters whose data was quarantined on the host.
         package var voided: Set<String> = []
         package var holds: Set<AuthorityRole> = []
 
@@ -67,9 +67,9 @@ package struct ConvergenceRules: Sendable {
     package let host: String
     package let path: String
     package let inventory: Inventory
-    /// The agents that answered, including this one.
+    /// The agents that responded, including this one.
     package let agents: [String: Agent]
-    /// Tells whether a text is an equivalent inventory of the same generation.
+    /// Whether a text is an equivalent inventory of the same generation.
     package let isSame: @Sendable (String) -> Bool
 
     package init(host: String, path: String, inventory: Inventory, agents: [String: Agent], isSame: @escaping @Sendable (String) -> Bool) {
@@ -88,10 +88,10 @@ package struct ConvergenceRules: Sendable {
         }
         let voided = agents.values.reduce(into: Set<String>()) { $0.formUnion($1.voided) }
         if let old = sorted().first(where: { $0.agent.ledger.map { voided.contains($0.token) } ?? false })?.name {
-            return .needsOperator("\(old) has data of a cluster that has ended since; covey apply -f \(path) sets it aside")
+            return .needsOperator("\(old) has data of a cluster that no longer exists; to quarantine it: covey apply -f \(path)")
         }
         if Set(agents.values.compactMap { $0.ledger?.token }).count > 1 {
-            return .needsOperator("hosts have ledgers of different clusters; look: covey status")
+            return .needsOperator("hosts have ledgers of different clusters; run: covey status")
         }
         let differences = differences()
         guard differences.isEmpty else { return .waiting(differences.joined(separator: "; ")) }
@@ -100,19 +100,19 @@ package struct ConvergenceRules: Sendable {
         }
         let open = openOperation()
         if let open, !open.isAgents {
-            return .waiting("operation \(open.id) of \(open.owner) has not ended; covey op resume or op abort")
+            return .waiting("operation \(open.id) of \(open.owner) is still open; run covey op resume or covey op abort")
         }
         if let ended = lastEnded(), ended.kind == Converging.kind, ended.isGivenUp, open == nil,
             isOf(ended)
         {
-            return .needsOperator("\(ended.id) was given up \(ended.outcome); give the file a higher generation, or covey apply")
+            return .needsOperator("\(ended.id) was aborted \(ended.outcome); raise the file's generation, or run covey apply")
         }
         let ledger = Ledger.newest(agents.values.compactMap(\.ledger))
         if let ledger, ledger.state == .active { return change(ledger, open) }
         return make(ledger, open)
     }
 
-    // MARK: Who says what
+    // MARK: Agent reports
 
     private func sorted() -> [(name: String, agent: Agent)] { agents.sorted { $0.key < $1.key }.map { ($0.key, $0.value) } }
 
@@ -121,19 +121,19 @@ package struct ConvergenceRules: Sendable {
         var found: [String] = []
         for name in inventory.hosts.map(\.name) {
             guard let agent = agents[name] else {
-                found.append("the agent of \(name) does not answer")
+                found.append("the agent on \(name) is unreachable")
                 continue
             }
             if !agent.problem.isEmpty {
-                found.append("the file on \(name) cannot be used: \(agent.problem)")
+                found.append("invalid inventory on \(name): \(agent.problem)")
             } else if agent.digest.isEmpty {
-                found.append("\(name) has no such file")
+                found.append("\(name) has no inventory file")
             } else if agent.digest != digest {
                 found.append(
-                    "\(name) has another file: digest \(short(agent.digest)), generation \(agent.generation), here "
+                    "inventory mismatch on \(name): digest \(short(agent.digest)), generation \(agent.generation); this host has "
                         + "\(short(digest)), generation \(inventory.generation)")
             } else if agent.generation != inventory.generation {
-                found.append("\(name) has generation \(agent.generation) of the file, here it is \(inventory.generation)")
+                found.append("\(name) has inventory generation \(agent.generation); this host has \(inventory.generation)")
             }
         }
         return found
@@ -157,27 +157,27 @@ package struct ConvergenceRules: Sendable {
 
     private func isOf(_ operation: AgentPB.Operation) -> Bool { isSame(operation.inventory) }
 
-    /// The first candidate by name conducts the change. All agents answer, so all choose the same one.
+    /// The first candidate by name coordinates the change. All agents are reachable, so all choose the same one.
     private func conduct(_ candidates: [String], _ open: AgentPB.Operation?) -> Decision {
         if let busy = sorted().first(where: { $0.agent.isConducting && $0.name != host })?.name { return .follows(busy) }
-        guard let chosen = candidates.sorted().first else { return .waiting("no host can conduct") }
+        guard let chosen = candidates.sorted().first else { return .waiting("no host can coordinate the change") }
         return chosen == host ? .conducts(resuming: open) : .follows(chosen)
     }
 
-    // MARK: A cluster that is not there yet
+    // MARK: Bootstrap
 
     private func make(_ ledger: Ledger?, _ open: AgentPB.Operation?) -> Decision {
         if ledger == nil, let old = sorted().first(where: { $0.agent.hadLedger })?.name {
             return .needsOperator(
-                "a cluster \(inventory.name) was here before (a ledger on \(old) was set aside), and no second one is created "
-                    + "automatically: covey apply -f \(path)")
+                "cluster \(inventory.name) existed before (\(old) has a quarantined ledger), so it is not bootstrapped again "
+                    + "automatically: covey apply -f \(path)"
+            )
         }
         if let missing = whatNewMembersLack() { return missing }
         return conduct(inventory.voters.map(\.name), open)
     }
 
-    /// Only holders can issue the certificates of new members here, because no operator takes part. For the same reason nobody
-    /// could supply a new program.
+    /// No operator takes part, so new members can get certificates only from issuer hosts, and cannot get a new release.
     private func whatNewMembersLack() -> Decision? {
         if let program = inventory.artifact.file {
             return .needsOperator("new members should run \(program), which only an operator can deliver: covey apply -f \(path)")
@@ -185,21 +185,21 @@ package struct ConvergenceRules: Sendable {
         for role in AuthorityRole.inUse(inventory) where role.settings(inventory).leaves == nil {
             let named = role.settings(inventory).holders
             if named.contains(where: { agents[$0]?.holds.contains(role) == true }) { continue }
-            let what = "no holder can issue certificates for \(role.rawValue)s: "
+            let what = "no host can issue certificates for \(role.rawValue)s: "
             return .needsOperator(
                 what
                     + (named.isEmpty
-                        ? "name holders in spec.tls.\(role.rawValue)CA.key.holders, then covey ca distribute; or covey apply"
-                        : "\(named.joined(separator: ", ")) should hold the authority; covey ca distribute -f \(path)"))
+                        ? "list hosts in spec.tls.\(role.rawValue)CA.key.holders and run covey ca distribute, or run covey apply"
+                        : "\(named.joined(separator: ", ")) should have an intermediate CA; run: covey ca distribute -f \(path)"))
         }
         return nil
     }
 
-    // MARK: A cluster that is there
+    // MARK: Existing cluster
 
     private func change(_ ledger: Ledger, _ open: AgentPB.Operation?) -> Decision {
         let inEffect = agents.values.filter { $0.digestInEffect == ledger.digest.hex }.map(\.generationInEffect).max() ?? 0
-        // A member that was never started is the remains of an interrupted addition, and is still to come.
+        // A member that was never started is left over from an interrupted addition, and still has to be added.
         let started = ledger.members.filter(\.wasStarted)
         func isMember(_ host: Inventory.Host) -> Bool { started.contains { $0.peerURL == host.peerURL } }
         let members = inventory.hosts.filter(isMember).map(\.name)
@@ -209,9 +209,10 @@ package struct ConvergenceRules: Sendable {
         let coming = inventory.voters.filter { !isMember($0) }.map(\.name)
         guard isInEffect || inventory.generation > inEffect else {
             let than =
-                inventory.generation == inEffect ? "is in effect with other settings" : "is older than \(inEffect), which is in effect"
+                inventory.generation == inEffect
+                ? "is already in effect with different settings" : "is older than \(inEffect), which is in effect"
             return .needsOperator(
-                "generation \(inventory.generation) of \(path) \(than): write a generation above \(inEffect), or fetch the newer file")
+                "generation \(inventory.generation) of \(path) \(than): set a generation above \(inEffect), or fetch the newer file")
         }
         let byHand = coming.map { "without \($0)" } + leaving.map { "with \($0)" }
         if open == nil && isInEffect && (!leaving.isEmpty || !coming.isEmpty) {
@@ -220,12 +221,12 @@ package struct ConvergenceRules: Sendable {
         }
         guard leaving.isEmpty else {
             return .needsOperator(
-                "it removes \(leaving.joined(separator: ", ")), which cannot be undone: covey apply -f \(path)")
+                "the inventory removes \(leaving.joined(separator: ", ")), which cannot be undone: covey apply -f \(path)")
         }
         if !isInEffect, let program = inventory.artifact.file {
-            // There may be no way back from another program. Only the program's own file tells whether it is a different one, and
-            // the operator has that file.
-            return .needsOperator("it names the program \(program), and only an operator can change programs: covey apply -f \(path)")
+            // An upgrade may be irreversible. Only the release file shows whether this is one, and only the operator has that file.
+            return .needsOperator(
+                "the inventory specifies the release \(program), and only an operator can change releases: covey apply -f \(path)")
         }
         if !coming.isEmpty, let missing = whatNewMembersLack() { return missing }
         let isStale = members.contains { name in
@@ -234,10 +235,10 @@ package struct ConvergenceRules: Sendable {
         }
         let isDown = started.count == 1 && members.contains { agents[$0]?.needsRestart == true }
         if isInEffect && open == nil && isDown && !members.contains(where: { agents[$0]?.digestInEffect != digest }) {
-            return .needsOperator("takes effect after a restart of the only member, during which nobody is served: covey restart")
+            return .needsOperator("the change needs a restart of the only member, which interrupts service: covey restart")
         }
         guard open != nil || isStale || !coming.isEmpty || !isInEffect else {
-            // Somebody did this on purpose, above all when a unit is masked, so the agent does not undo it without asking.
+            // Manual changes are usually deliberate, especially a masked unit, so the agent does not revert them on its own.
             if let changed = sorted().first(where: { members.contains($0.name) && !$0.agent.differences.isEmpty }) {
                 return .needsOperator(
                     "\(changed.name) was changed by hand: \(changed.agent.differences.joined(separator: "; ")). "

@@ -1,4 +1,4 @@
-// Operations that agents carry out by themselves, following the inventory file on their hosts, and what they report about them.
+// Operations that agents run on their own to reconcile the cluster with the inventory file, and their status.
 
 import Protobuf
 
@@ -9,16 +9,16 @@ package enum Converging {
 }
 
 extension AgentPB.Operation {
-    /// Carried out by an agent, not by an operator who took it over.
+    /// Whether an agent owns the operation, rather than an operator who took it over.
     package var isAgents: Bool { kind == Converging.kind && owner.hasPrefix("agent:") }
 }
 
-/// What the agent reports about its work on the file.
+/// The reconciler's status, as the agent reports it.
 package struct ConvergenceNews: Sendable, Equatable {
     package var news = ""
     package var needsOperator = false
     package var isConducting = false
-    /// The cluster is what the file says: nobody has to read it.
+    /// The cluster matches the file, so the status needs no attention.
     package var isSettled = false
 
     package init(news: String = "", needsOperator: Bool = false, isConducting: Bool = false, isSettled: Bool = false) {
@@ -38,11 +38,11 @@ package struct ConvergenceBackoff: Sendable, Equatable {
         self.failures = failures
     }
 
-    /// Nanoseconds; `chance` is below one.
+    /// Records a failure and returns the delay in nanoseconds. `chance`: a random number in 0..<1.
     package mutating func failed(chance: Double) -> UInt64 {
         let seconds = min(Self.secondsMax, 2 << UInt64(min(failures, 10)))
         failures += 1
-        // A quarter less to a quarter more, so that hosts do not try in step.
+        // Add 25 % jitter so that hosts do not retry at the same time.
         return UInt64(Double(seconds) * 1_000_000_000 * (0.75 + chance / 2))
     }
 

@@ -1,8 +1,8 @@
-// The conditions that must hold before a cluster is changed. If one gate does not pass, the whole operation is refused before
-// anything is changed. Gates are judged from recorded facts alone, so each can be tested with a table.
+// The safety checks that must pass before a cluster is changed. If one fails, the operation is refused before anything changes. Checks use
+// only collected facts, so each can be tested with a table.
 //
-// An operator can waive a gate by its name, with a reason that is recorded. Gates that check whose cluster this is and whether its
-// members agree can never be waived.
+// An operator can override a check by name, with a reason that is recorded. Checks of the cluster's identity and of agreement between
+// members cannot be overridden.
 
 package enum Gate: String, Sendable, CaseIterable {
     case quorum = "QUORUM"
@@ -15,20 +15,20 @@ package enum Gate: String, Sendable, CaseIterable {
     case clock = "CLOCK"
     case version = "VERSION"
     case margin = "MARGIN"
-    /// Judged only when the inventory schedules backups.
+    /// Evaluated only if the inventory configures backups.
     case backup = "BACKUP"
 
     package var canBeOverridden: Bool { self != .members && self != .hash }
 
-    /// The gates for changes of the membership.
+    /// The safety checks for changes of the membership.
     package static let change: [Gate] = [
         .quorum, .members, .hash, .caughtUp, .alarm, .disk, .certificates, .clock, .version, .backup,
     ]
-    /// The gates for restarts and for moving the leader.
+    /// The safety checks for restarts and for moving the leader.
     package static let rolling: [Gate] = [.quorum, .members, .caughtUp, .alarm, .certificates, .clock, .version]
 }
 
-/// Gates that the operator has waived.
+/// Safety checks that the operator has overridden.
 package struct Overrides: Sendable, Equatable {
     package var gates: Set<String> = []
     package var reason = ""
@@ -44,10 +44,11 @@ package struct Overrides: Sendable, Equatable {
             let plain = name.uppercased().hasPrefix("G-") ? String(name.uppercased().dropFirst(2)) : name.uppercased()
             guard let gate = Gate(rawValue: plain) else {
                 let allowed = Gate.allCases.filter(\.canBeOverridden).map(\.rawValue).joined(separator: ", ")
-                throw Misused(text: "--override \(name): there is no such gate; these can be overridden: \(allowed)")
+                throw Misused(text: "--override \(name): unknown safety check; these can be overridden: \(allowed)")
             }
             guard gate.canBeOverridden else {
-                throw Misused(text: "--override \(name): this gate cannot be overridden: it keeps the data of different clusters apart")
+                throw Misused(
+                    text: "--override \(name): this safety check cannot be overridden: it prevents mixing data from different clusters")
             }
             gates.insert(gate.rawValue)
         }

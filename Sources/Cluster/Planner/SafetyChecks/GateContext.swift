@@ -1,4 +1,4 @@
-// Judges each gate from the known facts and from what the operation is about to do.
+// Evaluates each safety check from the collected facts and the planned change.
 
 import CLI
 import Inventory
@@ -17,7 +17,7 @@ package struct GateContext: Sendable, Equatable {
     /// The operation was begun before, so part of it may already be done.
     package var isResuming = false
     package var gates: [Gate] = Gate.change
-    /// The term at an earlier look. A leader elected since then was not there when the plan was made.
+    /// The Raft term at an earlier observation. A higher term means that there was an election after the plan was made.
     package var termBefore: UInt64?
 
     package init(
@@ -56,15 +56,15 @@ package struct GateContext: Sendable, Equatable {
         guard inventory.backup != nil else {
             return GateVerdict(
                 gate: .backup, passes: true,
-                evidence: "the inventory configures no backups (spec.backup); take one by hand before a step that cannot be undone",
+                evidence: "the inventory configures no backups (spec.backup); take one manually before an irreversible step",
                 isOnlyTold: true)
         }
         guard let backups = facts.backups else {
-            return GateVerdict(gate: .backup, passes: true, evidence: "no host has begun to take them", isOnlyTold: true)
+            return GateVerdict(gate: .backup, passes: true, evidence: "no host has started taking backups", isOnlyTold: true)
         }
         return verdict(
             .backup, backups.level == .missedTwo ? [backups.evidence] : [], good: backups.evidence,
-            "covey backup now says why there is none")
+            "Find out why backups fail: covey backup now")
     }
 
     private func verdict(_ gate: Gate, _ complaints: [String], good: String, _ next: String) -> GateVerdict {
@@ -79,16 +79,16 @@ package struct GateContext: Sendable, Equatable {
 
     // MARK: The cluster
 
-    /// How long to wait after the last election; nil when it was long enough ago. A resumed operation does not wait, because half a
-    /// change is worse than an election.
+    /// Seconds left in the quiet period after the last election; nil if it is over. A resumed operation does not wait, because a
+    /// half-finished change is riskier than an election.
     package func secondsUntilQuiet(_ facts: GateFacts) -> Int64? {
         guard gates.contains(.quorum), !isResuming, let age = facts.sinceElection else { return nil }
         let wanted = inventory.quietTime / GoDuration.second
         return age < wanted ? wanted - age : nil
     }
 
-    /// The voter that has not been level for long enough, and the seconds until it has. Members that are leaving or being worked on
-    /// do not count.
+    /// The voter that lagged most recently, and the seconds until its lag counts as settled. Members that are being removed or restarted do
+    /// not count.
     private func secondsUntilLevel(_ facts: GateFacts) -> (straggler: AgentPB.Straggler, seconds: Int64)? {
         guard gates.contains(.caughtUp), !isResuming, let last = facts.stragglers.first(where: { !mayLag($0.name) }),
             last.seconds < LagWatch.quiet
@@ -111,21 +111,25 @@ package struct GateContext: Sendable, Equatable {
             waits.append(
                 Wait(
                     gate: .quorum, seconds: seconds,
-                    text: "there was an election \(facts.sinceElection ?? 0) s ago that no operation asked for; waits \(seconds) s for the "
-                        + "cluster to be quiet (policy.quietTime)"))
+                    text:
+                        "unplanned leader election \(facts.sinceElection ?? 0) s ago; waiting \(seconds) s for the cluster to "
+                        + "stabilize (policy.quietTime)"
+                ))
         }
         let behind = behind(facts)
         if gates.contains(.caughtUp), !behind.isEmpty {
             waits.append(
                 Wait(
                     gate: .caughtUp, seconds: LagWatch.quiet,
-                    text: "\(behind.joined(separator: "; ")); waits \(LagWatch.quiet) s for it to catch up"))
+                    text: "\(behind.joined(separator: "; ")); waiting \(LagWatch.quiet) s for it to catch up"))
         } else if let (last, seconds) = secondsUntilLevel(facts) {
             waits.append(
                 Wait(
                     gate: .caughtUp, seconds: seconds,
-                    text: "\(last.name) was \(last.lag) entries behind \(last.seconds) s ago; waits \(seconds) s to see that it stays "
-                        + "level"))
+                    text:
+                        "\(last.name) was \(last.lag) entries behind \(last.seconds) s ago; waiting \(seconds) s for replication lag "
+                        + "to settle"
+                ))
         }
         return waits
     }
@@ -139,17 +143,18 @@ package struct GateContext: Sendable, Equatable {
         }
         let cutOff = facts.cutOff.filter { !leaving.contains($0) }
         if !cutOff.isEmpty {
-            complaints.append("\(cutOff.joined(separator: ", ")) and the other voters do not see each other: look at their peer ports")
+            complaints.append("\(cutOff.joined(separator: ", ")) and the other voters cannot reach each other: check their peer ports")
         }
         let leaders = Set(healthy.map(\.seen.leaderID))
         if leaders.count > 1 || leaders == [0] { complaints.append("the members do not agree on a leader") }
         let term = facts.term
         if let termBefore, term > termBefore {
-            complaints.append("there was an election a moment ago (term \(termBefore), now \(term))")
+            complaints.append("a leader election just occurred (term \(termBefore), now \(term))")
         } else if let wait = secondsUntilQuiet(facts) {
             complaints.append(
-                "there was an election \(facts.sinceElection ?? 0) s ago that no operation asked for; the cluster must be quiet for "
-                    + "\(wait) s more (policy.quietTime)")
+                "unplanned leader election \(facts.sinceElection ?? 0) s ago; the cluster must be stable for another \(wait) s "
+                    + "(policy.quietTime)"
+            )
         }
         return verdict(
             .quorum, complaints, good: "\(healthy.count) of \(ledger.members.count) healthy, one leader, term \(term)",
@@ -178,7 +183,7 @@ package struct GateContext: Sendable, Equatable {
             let isExpected = expected.contains(member.peerURL)
             let shown = "\(String(member.id, radix: 16)) at \(member.peerURL)"
             if !isExpected && !mayCome.contains(member.peerURL) {
-                complaints.append("member \(shown) is not in the ledger: somebody added it by hand")
+                complaints.append("member \(shown) is not in the ledger: it was added outside Covey")
             } else if member.name.isEmpty && !mayCome.contains(member.peerURL) {
                 complaints.append("member \(shown) was never started")
             } else if member.isLearner && !mayCome.contains(member.peerURL) {
@@ -188,16 +193,16 @@ package struct GateContext: Sendable, Equatable {
         let there = Set(first?.list.map(\.peerURL) ?? [])
         for member in ledger.members where first != nil && !there.contains(member.peerURL) {
             if !mayBeGone.contains(member.peerURL) {
-                complaints.append("\(member.name) is in the ledger but not a member: somebody removed it by hand")
+                complaints.append("\(member.name) is in the ledger but not a member: it was removed outside Covey")
             }
         }
         return verdict(
-            .members, complaints, good: "\(there.count) members, as all of them and the ledger say",
-            "Look: etcdctl member list; take out what was added by hand (etcdctl member remove ID), or covey op resume."
+            .members, complaints, good: "\(there.count) members; all member lists match the ledger",
+            "Check etcdctl member list. Remove manually added members (etcdctl member remove ID), or run covey op resume."
         )
     }
 
-    /// Members that may leave although their data differs: most voters stay, and the newcomer gets its data from one of those.
+    /// Leaving members whose data may differ: a majority stays, including the leader from which a new member gets its data.
     private func mayDiffer(_ facts: GateFacts) -> [String] {
         let staying = sorted(facts).filter { $0.seen.isHealthy && !leaving.contains($0.name) }
         let urls = ledger.members.filter { leaving.contains($0.name) }.map(\.peerURL)
@@ -226,8 +231,8 @@ package struct GateContext: Sendable, Equatable {
         }
         return verdict(
             .hash, complaints, good: "equal at revision \(facts.hashRevision)",
-            "Find out whose data differs from that of most others (etcdctl endpoint hashkv --cluster), and replace that member: "
-                + "covey member replace. If it leads: covey member move-leader"
+            "Find the member whose hash differs from the majority (etcdctl endpoint hashkv --cluster), and replace it: "
+                + "covey member replace. If it is the leader, first run: covey member move-leader"
         )
     }
 
@@ -243,7 +248,7 @@ package struct GateContext: Sendable, Equatable {
         }
         return verdict(
             .caughtUp, complaints, good: "no voter was more than \(MemberView.lagMax) entries behind for \(LagWatch.quiet) s",
-            "Wait until all have been level for \(LagWatch.quiet) s.")
+            "Wait until all voters have been caught up for \(LagWatch.quiet) s.")
     }
 
     private func alarm(_ facts: GateFacts) -> GateVerdict {
@@ -258,7 +263,7 @@ package struct GateContext: Sendable, Equatable {
         var once: Set<String> = []
         return verdict(
             .alarm, complaints.filter { once.insert($0).inserted }, good: "none",
-            "NOSPACE: compact, defragment, then etcdctl alarm disarm. CORRUPT: find the member that is wrong first.")
+            "NOSPACE: compact, defragment, then etcdctl alarm disarm. CORRUPT: find the corrupt member first.")
     }
 
     // MARK: The hosts
@@ -298,11 +303,11 @@ package struct GateContext: Sendable, Equatable {
                 shortest = min(shortest ?? left, left)
                 if left <= 0 { complaints.append("the \(kind) certificate of \(name) has expired") }
                 if left > 0 && left < least {
-                    complaints.append("the \(kind) certificate of \(name) is valid for \(ClusterReport.age(left)) more")
+                    complaints.append("the \(kind) certificate of \(name) expires in \(ClusterReport.age(left))")
                 }
             }
             if seen.isHealthy && !seen.showsItsCertificate {
-                complaints.append("\(name) shows clients another certificate than it has on disk")
+                complaints.append("\(name) serves a certificate that differs from the one on disk")
             }
         }
         let isClosed = complaints.isEmpty && !facts.ways.closed.isEmpty
@@ -310,7 +315,7 @@ package struct GateContext: Sendable, Equatable {
         let good = shortest.map { "valid for \(ClusterReport.age($0)) or more" } ?? none
         return verdict(
             .certificates, complaints + facts.ways.complaints,
-            good: facts.ways.tried > 0 ? "\(good), \(facts.ways.tried) ways between hosts are open" : good,
+            good: facts.ways.tried > 0 ? "\(good), \(facts.ways.tried) connections between hosts verified" : good,
             isClosed ? "\(GateFacts.Ways.remedy) covey preflight" : "covey certs renew")
     }
 
@@ -320,13 +325,12 @@ package struct GateContext: Sendable, Equatable {
         let all = facts.hosts.mapValues { $0.clock.difference(from: median) }
         let wrong = all.sorted { $0.key < $1.key }.filter { abs($0.value) > ClockReading.differenceMax }
         let most = all.values.map { abs($0) }.max() ?? 0
-        // This is only mentioned, because hypervisors correct clocks without telling the kernel, and the present time is what
-        // counts.
+        // Only informational: hypervisors adjust clocks without the kernel's knowledge, and the measured offset is what matters.
         let loose = facts.hosts.filter { !$0.value.isClockKept }.keys.sorted()
-        let told = loose.isEmpty ? "" : "; no time service keeps the clock of \(loose.joined(separator: ", ")), says the kernel"
+        let told = loose.isEmpty ? "" : "; clock is not NTP-synchronized on \(loose.joined(separator: ", "))"
         return verdict(
             .clock, wrong.map { "the clock of \($0.key) differs by \($0.value / 1_000_000) ms" },
-            good: "within \(most / 1_000_000) ms\(told)", "Run a time service there (systemd-timesyncd, chrony).")
+            good: "within \(most / 1_000_000) ms\(told)", "Enable time synchronization on those hosts (systemd-timesyncd, chrony).")
     }
 
     private func version(_ facts: GateFacts) -> GateVerdict {
@@ -334,15 +338,15 @@ package struct GateContext: Sendable, Equatable {
             let all = versions.filter { !$0.value.isEmpty }
             guard Set(all.values).count > 1 else { return [] }
             let list = all.sorted { $0.key < $1.key }.map { "\($0.key) \($0.value)" }.joined(separator: ", ")
-            return ["\(what) of different versions: \(list)"]
+            return ["\(what) have different versions: \(list)"]
         }
         let servers = facts.voters.filter(\.value.isHealthy).mapValues(\.version)
         let complaints =
             differs(facts.hosts.mapValues(\.agentVersion), "agents") + differs(servers, "servers")
-            + differs(facts.hosts.mapValues(\.engineVersion), "programs")
+            + differs(facts.hosts.mapValues(\.engineVersion), "etcd binaries")
         return verdict(
             .version, complaints, good: servers.values.first { !$0.isEmpty } ?? "not known",
-            "Bring all to one version first: the same package everywhere, then covey restart.")
+            "Install the same version on all hosts, then run covey restart.")
     }
 }
 

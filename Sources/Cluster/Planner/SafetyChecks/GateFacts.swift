@@ -1,7 +1,7 @@
 import BackupModel
 import Protobuf
 
-/// The facts about a cluster from which its gates are judged. `GateSight` collects them, and `GateContext` judges them.
+/// The facts on which safety checks are evaluated. `GateSight` collects them, and `GateContext` evaluates them.
 package struct GateFacts: Sendable, Equatable {
     package struct Listed: Sendable, Equatable {
         package var id: UInt64
@@ -38,7 +38,7 @@ package struct GateFacts: Sendable, Equatable {
         package var hash: Hash?
         package var alarms: [String]?
         package var storeBytes: Int64 = 0
-        /// The remaining validity by kind of certificate; nil when the agent does not answer.
+        /// Remaining validity in seconds, by certificate kind; nil if the agent is unreachable.
         package var certificates: [String: Int64]?
         /// Whether the client port presents the certificate that the agent has on disk.
         package var showsItsCertificate = true
@@ -64,11 +64,11 @@ package struct GateFacts: Sendable, Equatable {
 
     package struct Host: Sendable, Equatable {
         package var agentVersion = ""
-        /// The version of upstream's program, when members run that.
+        /// The version of the upstream etcd binary, if members run that.
         package var engineVersion = ""
         /// The difference from the clock of the operator's machine.
         package var clock = ClockReading()
-        /// Whether the host's kernel says that its clock is synchronised.
+        /// Whether the host's kernel reports its clock as synchronized.
         package var isClockKept = true
         package var freeBytes: UInt64 = 0
         package var diskBytes: UInt64 = 0
@@ -91,7 +91,7 @@ package struct GateFacts: Sendable, Equatable {
 
     /// The members that stay, and those that are removed while alive.
     package var voters: [String: Voter]
-    /// The hosts whose agents answered, both of voters and of future members.
+    /// The hosts whose agents responded, for both voters and future members.
     package var hosts: [String: Host]
     /// The revision at which the data was hashed.
     package var hashRevision: Int64 = 0
@@ -157,8 +157,8 @@ package struct GateFacts: Sendable, Equatable {
     package var term: UInt64 { voters.values.filter(\.isHealthy).map(\.term).max() ?? 0 }
 }
 
-/// How far a host's clock differs, in nanoseconds. The host read its clock somewhere between question and answer, so half of that
-/// time is the possible error.
+/// A host's clock offset, in nanoseconds. The host read its clock between request and response, so the uncertainty is half the round-trip
+/// time.
 package struct ClockReading: Sendable, Equatable {
     package static let differenceMax: Int64 = 500_000_000
 

@@ -1,4 +1,4 @@
-// The result of an operation's gates, for people: what was found, why it matters, and what to do.
+// The results of an operation's safety checks, with the evidence and the remedy for each.
 
 package struct GateVerdict: Sendable, Equatable {
     package var gate: Gate
@@ -6,15 +6,15 @@ package struct GateVerdict: Sendable, Equatable {
     package var evidence: String
     /// What to do about it.
     package var next = ""
-    /// The gate is only reported, because there is nothing to judge it by.
+    /// The check is informational, because there was nothing to evaluate.
     package var isOnlyTold = false
 }
 
-/// The result of all gates of one operation.
+/// The result of all checks of one operation.
 package struct GateReport: Sendable, Equatable {
     package var verdicts: [GateVerdict]
     package var overrides: Overrides
-    /// The term when the gates were judged.
+    /// The Raft term when the checks were evaluated.
     package var term: UInt64 = 0
 
     package init(verdicts: [GateVerdict], overrides: Overrides, term: UInt64 = 0) {
@@ -31,7 +31,7 @@ package struct GateReport: Sendable, Equatable {
     package var text: String {
         guard !verdicts.isEmpty else { return "" }
         return Columns.text(
-            [["GATE", "", "SEEN"]]
+            [["CHECK", "", "DETAILS"]]
                 + verdicts.map { verdict in
                     let isRefusal = refusals.contains(verdict)
                     return [
@@ -41,13 +41,13 @@ package struct GateReport: Sendable, Equatable {
                 })
     }
 
-    /// The failed gate, the evidence, and what to do.
+    /// The failed check, the evidence, and what to do.
     package var refusal: String {
         refusals.map { verdict in
             let override =
                 verdict.gate.canBeOverridden
-                ? "\nOr override it on your own responsibility: --override \(verdict.gate.rawValue) --reason TEXT"
-                : "\nThis gate cannot be overridden."
+                ? "\nTo override this check at your own risk: --override \(verdict.gate.rawValue) --reason TEXT"
+                : "\nThis check cannot be overridden."
             return "\(verdict.gate.rawValue): \(verdict.evidence).\n\(verdict.next)\(override)"
         }.joined(separator: "\n")
     }
