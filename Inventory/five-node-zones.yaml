@@ -23,8 +23,8 @@ spec:
   limits: {memoryMin: 2GiB, memoryMax: 12GiB}
   tls:
     # Agents in two zones renew the certificates of all hosts.
-    peerCA: {key: {holders: [kv1, kv3]}}
-    clientCA: {key: {holders: [kv1, kv3]}}
+    peerCA: {key: {issuers: [kv1, kv3]}}
+    clientCA: {key: {issuers: [kv1, kv3]}}
     leaf:
       lifetime: 30d
       renewAt: 0.66

@@ -7,5 +7,5 @@ spec:
     kv2: 10.0.0.12
     kv3: 10.0.0.13
   tls:
-    peerCA: {key: {holders: [kv1, kv2]}}
-    clientCA: {key: {holders: [kv1, kv2]}}
+    peerCA: {key: {issuers: [kv1, kv2]}}
+    clientCA: {key: {issuers: [kv1, kv2]}}

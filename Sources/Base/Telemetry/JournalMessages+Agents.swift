@@ -136,8 +136,8 @@ extension JournalMessage {
                 tenth of its lifetime.
 
                 To list all certificates: covey certs ls. To renew them: covey certs renew @COVEY_MEMBER@. If they have expired: covey
-                certs repair @COVEY_MEMBER@. For automatic renewal, list issuer hosts in spec.tls.peerCA.key.holders and
-                spec.tls.clientCA.key.holders.
+                certs repair @COVEY_MEMBER@. For automatic renewal, list issuer hosts in spec.tls.peerCA.key.issuers and
+                spec.tls.clientCA.key.issuers.
                 """),
         JournalMessage(
             id: "b1f4d6a07c3e4f52a9c81e0d35f7a202", text: "agent: certificates renewed",

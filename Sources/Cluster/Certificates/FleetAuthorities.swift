@@ -206,7 +206,7 @@ package struct FleetAuthorities {
     }
 
     private func isElsewhere(_ role: HeldAuthority) -> PKIError {
-        .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode leaves or none, so Covey does not have this CA's key")
+        .library(what: "spec.tls.\(role.rawValue)CA", reason: "has mode external or none, so Covey does not have this CA's key")
     }
 
     /// Certifies a host that will issue certificates in the name of the root. It may only issue leaves, and only as long as the

@@ -40,7 +40,7 @@ package struct GivenLeaf {
             key = try KeyFile.read(path + ".key").bytes
         } catch {
             var text = "\(error)"
-            if case .file = error { text += "; \(setting) has mode leaves, so you must provide this file" }
+            if case .file = error { text += "; \(setting) has mode external, so you must provide this file" }
             throw Refusal(description: text)
         }
         guard let problem = kind.problem(chain, own, trusted: trusted, host, inventory, now: now) else { return }
@@ -85,7 +85,7 @@ package struct GivenClient {
         if let problem = CertificateChain.problem(chain, trusted: trusted, usages: [.client], at: now) {
             throw .library(
                 what: path + ".crt",
-                reason: "\(problem); spec.tls.clientCA has mode leaves, so obtain a new operator certificate from your CA")
+                reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
         }
         try KeyFile.makeFolder(place)
         try KeyFile.write(bundle, to: place + "/ca.crt", mode: 0o644)

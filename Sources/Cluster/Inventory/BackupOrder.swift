@@ -24,7 +24,7 @@ package struct BackupOrder: Sendable, Equatable {
         retention = Retention(
             hourly: Int(spec.integer("backup.retention.hourly")), daily: Int(spec.integer("backup.retention.daily")),
             monthly: Int(spec.integer("backup.retention.monthly")),
-            anyMomentSeconds: spec.integer("backup.retention.anyMoment") / GoDuration.second)
+            anyMomentSeconds: spec.integer("backup.retention.pointInTime") / GoDuration.second)
     }
 }
 

@@ -159,10 +159,10 @@ extension Inventory {
                     "at least \(DurationText.format(2 * leafLifetime))"))
         }
         for (name, authority) in [("peerCA", peerCA), ("clientCA", clientCA)] {
-            found += holders(authority.holders, "spec.tls.\(name).key.holders")
+            found += holders(authority.holders, "spec.tls.\(name).key.issuers")
             found += files(authority, "spec.tls.\(name)") + leaves(authority, "spec.tls.\(name)")
             if authority.isNone && !authority.holders.isEmpty {
-                found.append(problem("spec.tls.\(name).key.holders", "mode none has no CA", "leave them out"))
+                found.append(problem("spec.tls.\(name).key.issuers", "mode none has no CA", "leave them out"))
             }
         }
         if let open = openTraffic {
@@ -192,16 +192,16 @@ extension Inventory {
 
     private func leaves(_ authority: Authority, _ path: String) -> [Problem] {
         var found: [Problem] = []
-        let isGiven = resolved.find("\(path).folder")?.isAbsent == false
+        let isGiven = resolved.find("\(path).directory")?.isAbsent == false
         if authority.leaves != nil && !isGiven {
-            found.append(problem(path, "mode leaves needs folder", "give the directory that contains the certificates on each host"))
+            found.append(problem(path, "mode external needs directory", "give the directory that contains the certificates on each host"))
         }
         if authority.leaves == nil && isGiven {
-            found.append(problem("\(path).folder", "applies only to mode leaves", "write mode: leaves, or leave it out"))
+            found.append(problem("\(path).directory", "applies only to mode external", "write mode: external, or leave it out"))
         }
         if authority.leaves != nil && !authority.holders.isEmpty {
             found.append(
-                problem("\(path).key.holders", "Covey does not have this CA's key, so it cannot create intermediate CAs", "leave them out"))
+                problem("\(path).key.issuers", "Covey does not have this CA's key, so it cannot create intermediate CAs", "leave them out"))
         }
         return found
     }
@@ -228,9 +228,9 @@ extension Inventory {
     private func engines() -> [Problem] {
         func isGiven(_ path: String) -> Bool { resolved.find(path)?.place != nil }
         guard engine.program != nil else {
-            guard isGiven("spec.server.program") else { return [] }
+            guard isGiven("spec.server.binary") else { return [] }
             let remedy = "write engine: etcd, or keep it for migrating back: covey migrate --to etcd"
-            return [warning("spec.server.program", "has no effect while the engine is covey", remedy)]
+            return [warning("spec.server.binary", "has no effect while the engine is covey", remedy)]
         }
         let all = [
             ("spec.tls.minVersion", "has no effect before etcd 3.6"), ("spec.log.format", "has no effect before etcd 3.6"),

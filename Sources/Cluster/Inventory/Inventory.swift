@@ -223,7 +223,7 @@ extension Inventory {
         supervisor = spec.choice("supervisor")
         engine =
             spec.text("server.engine") == "etcd"
-            ? .etcd(spec.textIfAny("server.program") ?? "/usr/bin/etcd") : .covey
+            ? .etcd(spec.textIfAny("server.binary") ?? "/usr/bin/etcd") : .covey
         version = spec.textIfAny("server.version")
         artifact = Artifact(spec)
         accessLog = spec.textIfAny("server.accessLog").map { calls in
@@ -303,13 +303,13 @@ extension Inventory.Artifact {
 extension Inventory.Authority {
     fileprivate init(_ spec: Resolved, _ path: String) {
         lifetime = spec.integer(path + ".lifetime")
-        holders = spec.texts(path + ".key.holders")
+        holders = spec.texts(path + ".key.issuers")
         // If one of the two is missing, the cross checks report it.
         if spec.text(path + ".mode") == "files" {
             files = Files(
                 certificate: spec.textIfAny(path + ".certificate") ?? "", key: spec.textIfAny(path + ".key.file") ?? "")
         }
-        if spec.text(path + ".mode") == "leaves" { leaves = spec.textIfAny(path + ".folder") ?? "" }
+        if spec.text(path + ".mode") == "external" { leaves = spec.textIfAny(path + ".directory") ?? "" }
         isNone = spec.text(path + ".mode") == "none"
     }
 }

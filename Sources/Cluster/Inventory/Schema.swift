@@ -56,7 +56,7 @@ package enum Schema {
             a rolling migration: `covey migrate --to`.
             """),
         Setting(
-            "program", .text(.path), follows: "/usr/bin/etcd, for engine etcd", becomes: "ExecStart=",
+            "binary", .text(.path), follows: "/usr/bin/etcd, for engine etcd", becomes: "ExecStart=",
             "The path of the upstream etcd binary on every host."),
         Setting(
             "version", .text(.any), follows: "the version of the artifact, or of the hosts' package",
@@ -215,10 +215,10 @@ package enum Schema {
     private static func authority(_ whom: String) -> [Setting] {
         [
             Setting(
-                "mode", .choice(["managed", "files", "leaves", "none"]), default: "managed",
+                "mode", .choice(["managed", "files", "external", "none"]), default: "managed",
                 """
                 How certificates are issued. `managed`: by a CA that Covey creates for this cluster. `files`: by an existing CA, \
-                whose files on the operator's machine are only read. `leaves`: by another system, which puts certificates and keys \
+                whose files on the operator's machine are only read. `external`: by another system, which puts certificates and keys \
                 on the hosts. `none`: \(whom) use no TLS. This is for adopted etcd clusters; traffic is then unencrypted, and \
                 anyone who can reach the port can connect.
                 """),
@@ -226,9 +226,9 @@ package enum Schema {
                 "certificate", .text(.path), becomes: "the CA bundle that verifies \(whom)",
                 "For mode files: the CA certificate, followed by any other CAs to trust."),
             Setting(
-                "folder", .text(.path),
+                "directory", .text(.path),
                 """
-                For mode leaves: the directory on each host with the certificates for \(whom), their keys and the CA bundle. \
+                For mode external: the directory on each host with the certificates for \(whom), their keys and the CA bundle. \
                 On the operator's machine it holds client.crt, client.key and client-ca.crt.
                 """),
             Setting(
@@ -241,7 +241,7 @@ package enum Schema {
                         "file", .text(.path),
                         "For mode files: the CA's private key, on the operator's machine, readable only by its owner."),
                     Setting(
-                        "holders", .list(.text(.name), countMax: 7), becomes: "an intermediate CA on each host",
+                        "issuers", .list(.text(.name), countMax: 7), becomes: "an intermediate CA on each host",
                         """
                         Hosts that get an intermediate CA, so that certificates renew automatically. Each generates its own key; \
                         the root CA's key stays with the operator. If the list is empty, renew manually: covey certs renew.
@@ -311,7 +311,7 @@ package enum Schema {
                 Setting("daily", .integer(0...10_000), default: "14", "How many daily backups are kept."),
                 Setting("monthly", .integer(0...10_000), default: "12", "How many monthly backups are kept."),
                 Setting(
-                    "anyMoment", .duration(0...366 * DurationText.day), default: "7d",
+                    "pointInTime", .duration(0...366 * DurationText.day), default: "7d",
                     "How far back point-in-time recovery is possible."),
             ]), "Which backups are kept. The newest verified one is always kept."),
     ]

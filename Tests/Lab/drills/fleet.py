@@ -41,7 +41,7 @@ class Fleet(Cluster):
         members = {host.name for host in self.hosts}
         # The disk under the lab is nobody's server's: what it can do is not what these drills are about.
         lines = [f"metadata: {{name: {NAME}}}", "spec:", "  storage: {maxFsyncP99: 1s, quota: 256MiB}"]
-        lines += [f"  server: {{engine: etcd, program: {self.engine}}}"] if self.engine else []
+        lines += [f"  server: {{engine: etcd, binary: {self.engine}}}"] if self.engine else []
         # Nor is the half minute that is waited for after an election; one drill wants it.
         lines += [] if any(line.startswith("policy:") for line in self.settings) else ["  policy: {quietTime: 2s}"]
         lines += [f"  {line}" for line in self.settings] + ["  hosts:"]

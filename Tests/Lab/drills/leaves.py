@@ -140,7 +140,7 @@ def expired_certificates_of_all_members_are_repaired(stage):
 def renewed_by_itself(stage, *hosts):
     """Five days before their end they have been due for five; the agent sees that within seconds. How long each took."""
     fleet = stage.cluster
-    fleet.settings = ["tls: {peerCA: {key: {holders: [%s]}}, clientCA: {key: {holders: [%s]}}}" % ((hosts[0].name,) * 2)]
+    fleet.settings = ["tls: {peerCA: {key: {issuers: [%s]}}, clientCA: {key: {issuers: [%s]}}}" % ((hosts[0].name,) * 2)]
     fleet.write_inventory()
     fleet.operate("apply")
     pids = {host.name: host.property(UNIT, "MainPID") for host in hosts}

@@ -162,9 +162,9 @@ import Testing
             "c.yaml:7:31: warning: spec.server.artifact.signer: has no effect without file: hosts run their installed package; give spec.server.artifact.file, or leave it out"
         ),
         Case(
-            threeHosts("tls: {peerCA: {mode: none, key: {holders: [kv1]}}, clientCA: {mode: none}}"),
+            threeHosts("tls: {peerCA: {mode: none, key: {issuers: [kv1]}}, clientCA: {mode: none}}"),
             "c.yaml:7:8: warning: spec.tls: traffic is not encrypted, and anyone who can reach the ports can connect (spec.tls: mode none); keep the ports on an isolated network: docs/operations/moving.md",
-            "c.yaml:7:45: error: spec.tls.peerCA.key.holders: mode none has no CA; leave them out"
+            "c.yaml:7:45: error: spec.tls.peerCA.key.issuers: mode none has no CA; leave them out"
         ),
         Case(
             threeHosts("server: {artifact: {file: /x, allowUnsigned: true}}"),

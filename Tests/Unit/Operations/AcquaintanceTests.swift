@@ -57,7 +57,7 @@ import Testing
         let known = try program("known")
         #expect(chmod(folder, 0o777) == 0, "whoever it runs as could leave its mark")
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied, "there is no inventory yet")
-        try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, program: \(known)}\n")
+        try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, binary: \(known)}\n")
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied)
         #expect(!KeyFile.exists(mark))
         #expect(try describe(known, by: "agent:kv2").engineVersion == "3.5.1")

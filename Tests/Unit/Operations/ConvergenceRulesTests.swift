@@ -18,7 +18,7 @@ import Testing
     private static func file(_ generation: Int, _ hosts: [String], quota: String = "1GiB", holders: String = "[kv1]") throws -> Inventory {
         var text =
             "metadata: {name: main, generation: \(generation)}\nspec:\n  storage: {quota: \(quota)}\n  tls: "
-            + "{peerCA: {key: {holders: \(holders)}}, clientCA: {key: {holders: \(holders)}}}\n  hosts:\n"
+            + "{peerCA: {key: {issuers: \(holders)}}, clientCA: {key: {issuers: \(holders)}}}\n  hosts:\n"
         for host in hosts {
             let name = host.split(separator: " ")[0]
             text += "    \(name): {address: 10.0.0.\(name.last!)\(host.hasSuffix("spare") ? ", role: spare" : "")}\n"
@@ -211,11 +211,11 @@ import Testing
         seen["kv2"]?.hadLedger = true
         #expect(text(decide("kv1", file, seen)).contains("kv2 has a quarantined ledger"))
         let nobody = try Self.file(1, Self.three, holders: "[]")
-        #expect(text(decide("kv1", nobody, agents(nobody))).contains("list hosts in spec.tls.clientCA.key.holders"))
+        #expect(text(decide("kv1", nobody, agents(nobody))).contains("list hosts in spec.tls.clientCA.key.issuers"))
         seen = agents(file)
         let given =
             "metadata: {name: main, generation: 1}\nspec: {storage: {quota: 1GiB}, hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}, "
-            + "tls: {peerCA: {key: {holders: [kv1]}}, clientCA: {key: {holders: [kv1]}}}}\n"
+            + "tls: {peerCA: {key: {issuers: [kv1]}}, clientCA: {key: {issuers: [kv1]}}}}\n"
         seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "by root@bastion", inventory: given, isGivenUp: true)
         #expect(text(decide("kv1", file, seen)).contains("op-1 was aborted by root@bastion"))
         seen["kv3"]?.operation = operation("agent:kv1", state: "aborted", outcome: "not granted by kv2", inventory: given)

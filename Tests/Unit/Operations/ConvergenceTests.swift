@@ -23,7 +23,7 @@ import Testing
         func text(_ generation: Int, quota: String = "64MiB") -> String {
             let lines = fleet.inventory("").split(separator: "\n").filter { !$0.contains(" n4:") }
             return lines.joined(separator: "\n").replacing("{name: main}", with: "{name: main, generation: \(generation)}")
-                .replacing("64MiB", with: quota) + "\n  tls: {peerCA: {key: {holders: [n2]}}, clientCA: {key: {holders: [n2]}}}\n"
+                .replacing("64MiB", with: quota) + "\n  tls: {peerCA: {key: {issuers: [n2]}}, clientCA: {key: {issuers: [n2]}}}\n"
         }
 
         /// The operator's own copy, for looking.

@@ -11,13 +11,13 @@ struct EngineTests {
     private static let hosts = "  hosts: {kv1: 10.0.0.1}"
 
     @Test(arguments: [
-        ("spec:\n  server: {engine: etcd, program: /opt/etcd} # why\n", "spec:\n  server: {engine: covey, program: /opt/etcd} # why\n"),
+        ("spec:\n  server: {engine: etcd, binary: /opt/etcd} # why\n", "spec:\n  server: {engine: covey, binary: /opt/etcd} # why\n"),
         ("spec:\n  server:\n    # upstream's\n    engine: \"etcd\"\n", "spec:\n  server:\n    # upstream's\n    engine: \"covey\"\n"),
         ("spec:\n  server: {version: 3.5.1, engine: 'etcd'}\n", "spec:\n  server: {version: 3.5.1, engine: 'covey'}\n"),
         ("spec:\n", "spec:\n  server: {engine: etcd}\n"),
         ("spec:\n  server: {}\n", "spec:\n  server: {engine: etcd}\n"),
-        ("spec:\n  server: {program: /opt/etcd}\n", "spec:\n  server: {engine: etcd, program: /opt/etcd}\n"),
-        ("spec:\n  server:\n    program: /opt/etcd\n", "spec:\n  server:\n    engine: etcd\n    program: /opt/etcd\n"),
+        ("spec:\n  server: {binary: /opt/etcd}\n", "spec:\n  server: {engine: etcd, binary: /opt/etcd}\n"),
+        ("spec:\n  server:\n    binary: /opt/etcd\n", "spec:\n  server:\n    engine: etcd\n    binary: /opt/etcd\n"),
     ])
     func `changing the engine edits only one word of the inventory`(_ before: String, _ after: String) throws {
         let (before, after) = ("metadata: {name: main}\n\(before)\(Self.hosts)", "metadata: {name: main}\n\(after)\(Self.hosts)")

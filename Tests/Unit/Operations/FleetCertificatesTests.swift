@@ -43,7 +43,7 @@ import Testing
     @Test(.enabled(if: RealTools.required(RealTools.etcd35)))
     func `certificates renew automatically, are served, and are repaired after expiry`() throws {
         let fleet = try FleetTests.Fleet(
-            "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n2, n1]}}}\n")
+            "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n2, n1]}}}\n")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host) }
         let made = fleet.covey("apply")

@@ -18,7 +18,7 @@ extension FleetTests {
         let program = try which == "3.5" ? #require(RealTools.etcd35) + "/etcd" : which
         let version = version(program)
         let fleet = try Fleet(
-            "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{program: \(program), engine: etcd} # ours until spring")
+            "  tls: {clientCA: {mode: none}, peerCA: {mode: none}}\n", server: "{binary: \(program), engine: etcd} # ours until spring")
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts where host != "n2" { fleet.start(host) }
         fleet.start("n2", crashAt: "change-engine/acted")

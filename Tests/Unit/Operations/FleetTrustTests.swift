@@ -15,7 +15,7 @@ import Testing
 
 @Suite(.serialized) struct FleetTrustTests {
     typealias Fleet = FleetTests.Fleet
-    private static let holders = "  tls: {peerCA: {key: {holders: [n1]}}, clientCA: {key: {holders: [n1]}}}\n"
+    private static let holders = "  tls: {peerCA: {key: {issuers: [n1]}}, clientCA: {key: {issuers: [n1]}}}\n"
 
     @Test func `a fresh checkout cannot take over, an operator is added and revoked, and a removed host is rejected`() throws {
         let fleet = try Fleet(Self.holders)

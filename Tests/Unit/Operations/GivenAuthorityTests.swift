@@ -85,7 +85,7 @@ import Testing
         #expect(complaint("{mode: files, key: {file: /a.key}}").contains("mode files needs certificate"))
         #expect(complaint("{certificate: /a.crt}").contains("applies only to mode files"))
         #expect(complaint("{mode: files, certificate: /a.crt, key: {file: /a.key}}").isEmpty)
-        #expect(complaint("{key: {holders: [kv1, kv9]}}").contains("there is no host kv9"))
-        #expect(complaint("{key: {holders: [kv1, kv1]}}").contains("names kv1 twice"))
+        #expect(complaint("{key: {issuers: [kv1, kv9]}}").contains("there is no host kv9"))
+        #expect(complaint("{key: {issuers: [kv1, kv1]}}").contains("names kv1 twice"))
     }
 }

@@ -49,7 +49,7 @@ private struct Corporation {
 @Suite struct GivenLeafTests {
     private static let text =
         "metadata: {name: main}\nspec:\n  hosts: {kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3}\n"
-        + "  tls: {clientCA: {mode: leaves, folder: /pki/kv}}\n"
+        + "  tls: {clientCA: {mode: external, directory: /pki/kv}}\n"
 
     private final class Time { var now = Int64(Clock.wall() / 1_000_000_000) }
 
@@ -196,7 +196,7 @@ private struct Corporation {
                 }, "chmod 600"
             ),
             ("no certificate", { try KeyFile.write([0x78], to: path + ".crt", mode: 0o644) }, "server.crt holds no certificate"),
-            ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode leaves, so you must provide this file"),
+            ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode external, so you must provide this file"),
             (
                 "of strangers",
                 {
@@ -235,8 +235,8 @@ private struct Corporation {
         #expect(try KeyFile.read(state.client + "/client.key").mode & 0o777 == 0o600)
         #expect(authorities.bundle(.client) == corp.authority.certificate.pem && authorities.own(.client) == nil)
         let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: "kv1")
-        #expect(refusal { try authorities.issue("server", inventory.hosts[0], csr.pem) }.contains("has mode leaves"))
-        #expect(refusal { try authorities.issueAuthority(.client, inventory.hosts[0], csr.pem) }.contains("has mode leaves"))
+        #expect(refusal { try authorities.issue("server", inventory.hosts[0], csr.pem) }.contains("has mode external"))
+        #expect(refusal { try authorities.issueAuthority(.client, inventory.hosts[0], csr.pem) }.contains("has mode external"))
         try corp.put(.client, inventory.hosts[0], inventory, in: local, days: -1)
         #expect(refusal { try FleetAuthorities.making(state, inventory) }.contains("obtain a new operator certificate"))
         var ours = LocalCertificates(state, inventory, now: time.now)
@@ -245,11 +245,11 @@ private struct Corporation {
 
     @Test func `the inventory must name the directory and no intermediate CA hosts`() {
         func complaint(_ settings: String) -> String { complaints(threeHosts("tls: {peerCA: \(settings)}")).joined() }
-        #expect(complaint("{mode: leaves}").contains("mode leaves needs folder"))
-        #expect(complaint("{folder: /pki}").contains("applies only to mode leaves"))
-        #expect(complaint("{mode: leaves, folder: /pki, key: {holders: [kv1]}}").contains("cannot create intermediate CAs"))
-        #expect(complaint("{mode: leaves, folder: /pki, certificate: /a.crt}").contains("applies only to mode files"))
-        #expect(complaint("{mode: leaves, folder: /pki}").isEmpty)
+        #expect(complaint("{mode: external}").contains("mode external needs directory"))
+        #expect(complaint("{directory: /pki}").contains("applies only to mode external"))
+        #expect(complaint("{mode: external, directory: /pki, key: {issuers: [kv1]}}").contains("cannot create intermediate CAs"))
+        #expect(complaint("{mode: external, directory: /pki, certificate: /a.crt}").contains("applies only to mode files"))
+        #expect(complaint("{mode: external, directory: /pki}").isEmpty)
     }
 }
 
@@ -258,7 +258,7 @@ private struct Corporation {
     func `a cluster runs on external certificates and picks up new ones`() throws {
         let fleet = try FleetTests.Fleet()
         let pki = fleet.folder + "/pki"
-        let modes = "  tls: {clientCA: {mode: leaves, folder: \(pki)}, peerCA: {mode: leaves, folder: \(pki)}}\n"
+        let modes = "  tls: {clientCA: {mode: external, directory: \(pki)}, peerCA: {mode: external, directory: \(pki)}}\n"
         try KeyFile.write(Array(fleet.inventory(modes).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let inventory = try InventoryFile.read(fleet.folder + "/cluster.yaml").inventory
         let corp = try Corporation(now: Int64(Clock.wall() / 1_000_000_000))
@@ -288,6 +288,6 @@ private struct Corporation {
         #expect(list.contains("external, in \(pki)") && list.contains("Corp CA"), "\(list)")
         #expect(fleet.covey("status").status == 0)
         let kubernetes = fleet.covey("kubeadm", "--output-dir", fleet.folder + "/k8s")
-        #expect(kubernetes.status != 0 && kubernetes.output.contains("mode leaves"), "\(kubernetes.output)")
+        #expect(kubernetes.status != 0 && kubernetes.output.contains("mode external"), "\(kubernetes.output)")
     }
 }

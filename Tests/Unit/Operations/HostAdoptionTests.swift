@@ -19,7 +19,7 @@ import Testing
     private static let text = """
         metadata: {name: main}
         spec:
-          server: {engine: etcd, program: /nowhere/etcd}
+          server: {engine: etcd, binary: /nowhere/etcd}
           storage: {dataDir: /var/lib/etcd/default}
           hosts:
             kv1: {address: 10.0.0.1, unit: etcd.service}

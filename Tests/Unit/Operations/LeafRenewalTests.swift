@@ -29,8 +29,8 @@ import Testing
             kv3: 10.0.0.3
             kv4: {address: 10.0.0.4, role: spare}
           tls:
-            peerCA: {key: {holders: [kv1]}}
-            clientCA: {key: {holders: [kv1]}}
+            peerCA: {key: {issuers: [kv1]}}
+            clientCA: {key: {issuers: [kv1]}}
 
         """
 

@@ -57,7 +57,7 @@ package struct HostChecks: HostPart {
                 check(
                     "engine.program", version.isEmpty ? .fail : .pass,
                     "\(request.program): \(version.isEmpty ? "no working \(EtcdStep.known)" : version)",
-                    "apt install etcd-server, or set spec.server.program to another binary"))
+                    "apt install etcd-server, or set spec.server.binary to another binary"))
         }
         answer.checks = checks
         return answer
@@ -234,7 +234,7 @@ package struct HostChecks: HostPart {
         throw GRPCStatus(
             .failedPrecondition,
             "\(program) on \(host.name) is not a working \(EtcdStep.known); install it (apt install etcd-server), or set "
-                + "spec.server.program to another binary")
+                + "spec.server.binary to another binary")
     }
 
     /// For example `3.5.1`; empty when the program does not run or is not an etcd of these versions.

@@ -96,7 +96,7 @@ package struct Founding: FleetPart {
                     code: 3,
                     text:
                         "ENGINE: \(program) on \(name) is not a working \(EtcdStep.known).\nInstall it there, or set "
-                        + "spec.server.program to another binary.")
+                        + "spec.server.binary to another binary.")
             }
             versions[name] = "\(facts.version), etcd \(facts.engineVersion)"
         }

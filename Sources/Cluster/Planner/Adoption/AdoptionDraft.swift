@@ -204,10 +204,10 @@ package struct AdoptionDraft: Sendable, Equatable {
 
             """
         let programs = Set(members.compactMap { $0.process?.program }).sorted()
-        out += "  server: {engine: etcd\(programs.first.map { ", program: \(quoted($0))" } ?? "")}\n"
+        out += "  server: {engine: etcd\(programs.first.map { ", binary: \(quoted($0))" } ?? "")}\n"
         out += storage() + tuning()
         if listensElsewhere { out += "  network: {listen: 0.0.0.0}\n" }
-        let leaves = "{mode: leaves, folder: \(Self.folder(cluster))}"
+        let leaves = "{mode: external, directory: \(Self.folder(cluster))}"
         // Make unencrypted traffic obvious to anyone who reads the file.
         let open = "{mode: none}  # not encrypted in the adopted cluster"
         out += "  tls:\n    clientCA: \(clientsUseTLS ? leaves : open)\n    peerCA: \(peersUseTLS ? leaves : open)\n"

@@ -17,7 +17,7 @@ package struct EngineFit: Sendable, Equatable {
         guard missing.isEmpty else {
             return EngineFit(
                 obstacle: "\(path) on \(missing.joined(separator: ", ")) is not a working \(EtcdStep.known).\n"
-                    + "Install it there, or set another path in spec.server.program.")
+                    + "Install it there, or set another path in spec.server.binary.")
         }
         guard let level = release(cluster) else {
             return EngineFit(obstacle: "the members do not report the cluster's version.\nWait until they do: covey status")

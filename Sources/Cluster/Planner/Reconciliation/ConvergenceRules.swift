@@ -189,7 +189,7 @@ package struct ConvergenceRules: Sendable {
             return .needsOperator(
                 what
                     + (named.isEmpty
-                        ? "list hosts in spec.tls.\(role.rawValue)CA.key.holders and run covey ca distribute, or run covey apply"
+                        ? "list hosts in spec.tls.\(role.rawValue)CA.key.issuers and run covey ca distribute, or run covey apply"
                         : "\(named.joined(separator: ", ")) should have an intermediate CA; run: covey ca distribute -f \(path)"))
         }
         return nil

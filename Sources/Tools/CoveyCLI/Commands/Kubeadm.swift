@@ -102,7 +102,7 @@ extension Verb {
                 inventory.clientCA.isNone
                 ? "has mode none: all Kubernetes data, including secrets, would be sent without encryption. If that is "
                     + "intended, set etcd.external.endpoints in kubeadm's configuration without any certificate files"
-                : "has mode leaves: obtain apiserver-etcd-client.crt and .key from your external CA"
+                : "has mode external: obtain apiserver-etcd-client.crt and .key from your external CA"
             throw .library(what: "spec.tls.clientCA", reason: reason)
         }
         let leaf = try clients.issue(profile(now: authorities.now), for: key)

@@ -58,7 +58,7 @@ extension FleetCommand {
             throw FleetFailure(
                 code: 3,
                 text:
-                    "spec.tls.\(role.rawValue)CA has mode \(settings.leaves == nil ? "files" : "leaves"): this CA is managed "
+                    "spec.tls.\(role.rawValue)CA has mode \(settings.leaves == nil ? "files" : "external"): this CA is managed "
                     + "externally. Nothing was changed. To rotate it, put both CAs into the bundle, reissue the certificates, "
                     + "then remove the old CA from the bundle")
         }

@@ -31,7 +31,7 @@ struct LocalCertificates {
         for role in AuthorityRole.allCases where role.settings(inventory).leaves != nil {
             throw .library(
                 what: "spec.tls.\(role.rawValue)CA",
-                reason: "mode leaves requires agents; remove it, because covey up issues its own certificates")
+                reason: "mode external requires agents; remove it, because covey up issues its own certificates")
         }
         for role in AuthorityRole.allCases where role.settings(inventory).isNone {
             throw .library(

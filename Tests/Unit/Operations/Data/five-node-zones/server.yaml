@@ -1,4 +1,4 @@
-# Rendered from the inventory of cluster prod-eu, digest e1c1173e8a68. Changes here are lost.
+# Rendered from the inventory of cluster prod-eu, digest ca39d472c6d4. Changes here are lost.
 name: "kv1"
 data-dir: "/srv/kv/data"
 wal-dir: "/srv/kv-wal/prod-eu"

@@ -1,4 +1,4 @@
-# Rendered from the inventory of cluster main, digest ad6b0d6dacc6. Changes here are lost.
+# Rendered from the inventory of cluster main, digest d4b6c7580717. Changes here are lost.
 name: "kv1"
 data-dir: "/var/lib/covey/main"
 ack-watermark-file: "/var/lib/covey-watermarks/main/watermark"
