@@ -74,13 +74,13 @@ package enum LogFormat: String, Sendable {
 package enum LogTime {
     /// Local time with milliseconds. The zone is written as `Z` or `+0800`.
     package static func text(_ nanoseconds: UInt64) -> String {
-        let time = CivilTime(nanoseconds, local: true)
+        let time = ZonedTime(nanoseconds, local: true)
         return "\(time.date)T\(time.clock(":")).\(pad(Int(nanoseconds / 1_000_000 % 1000), 3))\(time.zone)"
     }
 
     /// The time in the names of rotated files, without a colon or a zone.
     package static func fileName(_ nanoseconds: UInt64, local: Bool) -> String {
-        let time = CivilTime(nanoseconds, local: local)
+        let time = ZonedTime(nanoseconds, local: local)
         return "\(time.date)T\(time.clock("-")).\(pad(Int(nanoseconds / 1_000_000 % 1000), 3))"
     }
 
@@ -91,7 +91,7 @@ package enum LogTime {
 }
 
 /// Date and time of a moment, in this machine's zone or in UTC.
-private struct CivilTime {
+private struct ZonedTime {
     var year, month, day, hour, minute, second, offset: Int
 
     init(_ nanoseconds: UInt64, local: Bool) {

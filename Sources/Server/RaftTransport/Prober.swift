@@ -86,15 +86,10 @@ package enum ProbeText {
 /// Parses RFC 3339 times as Go writes them, with any number of digits in the fraction of the second.
 package enum UTCTime {
     package static func text(_ nanoseconds: UInt64) -> String {
-        let seconds = nanoseconds / 1_000_000_000
-        let (year, month, day) = civil(Int(seconds / 86400))
-        func two(_ number: UInt64) -> String { number < 10 ? "0\(number)" : "\(number)" }
         var fraction = String(nanoseconds % 1_000_000_000)
         fraction = String(repeating: "0", count: 9 - fraction.count) + fraction
         while fraction.hasSuffix("0") { fraction.removeLast() }
-        let date = "\(year)-\(two(UInt64(month)))-\(two(UInt64(day)))"
-        let clock = "\(two(seconds % 86400 / 3600)):\(two(seconds % 3600 / 60)):\(two(seconds % 60))"
-        return "\(date)T\(clock)\(fraction.isEmpty ? "" : ".")\(fraction)Z"
+        return "\(CivilTime(Int64(nanoseconds / 1_000_000_000)).text)\(fraction.isEmpty ? "" : ".")\(fraction)Z"
     }
 
     /// Also accepts times with an offset, which members in a local time zone write.
@@ -104,7 +99,9 @@ package enum UTCTime {
         let date = parts[0].split(separator: "-").compactMap { Int($0) }
         let clockText = parts[1].prefix { $0 != "Z" && $0 != "+" && $0 != "-" && $0 != "." }
         let clock = clockText.split(separator: ":").compactMap { Int($0) }
-        guard date.count == 3, clock.count == 3, (1970...9999).contains(date[0]), (1...12).contains(date[1]) else { return nil }
+        guard date.count == 3, clock.count == 3,
+            let time = CivilTime(year: date[0], month: date[1], day: date[2], hour: clock[0], minute: clock[1], second: clock[2])
+        else { return nil }
         var rest = parts[1].dropFirst(clockText.count)
         var nanoseconds: Int64 = 0
         if rest.first == "." {
@@ -118,27 +115,6 @@ package enum UTCTime {
             guard zone.count == 2 else { return nil }
             offset = (zone[0] * 3600 + zone[1] * 60) * (sign == "-" ? -1 : 1)
         }
-        let seconds = days(date[0], date[1], date[2]) * 86400 + clock[0] * 3600 + clock[1] * 60 + clock[2] - offset
-        return Int64(seconds) * 1_000_000_000 + nanoseconds
-    }
-
-    /// The number of days from 1970 to a date. Years are counted from March, so that the leap day comes last.
-    private static func civil(_ days: Int) -> (year: Int, month: Int, day: Int) {
-        let shifted = days + 719_468
-        let era = shifted / 146_097
-        let dayOfEra = shifted % 146_097
-        let yearOfEra = (dayOfEra - dayOfEra / 1460 + dayOfEra / 36524 - dayOfEra / 146_096) / 365
-        let dayOfYear = dayOfEra - (365 * yearOfEra + yearOfEra / 4 - yearOfEra / 100)
-        let march = (5 * dayOfYear + 2) / 153
-        let month = march < 10 ? march + 3 : march - 9
-        return (yearOfEra + era * 400 + (month <= 2 ? 1 : 0), month, dayOfYear - (153 * march + 2) / 5 + 1)
-    }
-
-    private static func days(_ year: Int, _ month: Int, _ day: Int) -> Int {
-        let year = month <= 2 ? year - 1 : year
-        let era = year / 400
-        let yearOfEra = year - era * 400
-        let dayOfYear = (153 * (month > 2 ? month - 3 : month + 9) + 2) / 5 + day - 1
-        return era * 146_097 + yearOfEra * 365 + yearOfEra / 4 - yearOfEra / 100 + dayOfYear - 719_468
+        return (time.unixSeconds - Int64(offset)) * 1_000_000_000 + nanoseconds
     }
 }
