@@ -62,18 +62,19 @@ let package = Package(
 
         // Base
         module("Primitives", "Sources/Base/Primitives", []),
+        module("Digest", "Sources/Base/Digest", ["COpenSSL", "Primitives"]),
         module("Protobuf", "Sources/Base/Protobuf", ["Primitives"], exclude: ["Protos"]),
         module("JSON", "Sources/Base/JSON", ["Primitives", "Protobuf"]),
         module("CLI", "Sources/Base/CLI", ["Primitives"]),
         module("Linux", "Sources/Base/Linux", ["CLinux", "Primitives"]),
         module("Telemetry", "Sources/Base/Telemetry", ["JSON", "Linux", "Primitives"]),
-        module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "JSON", "Linux", "Primitives"]),
+        module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
         module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),
         module("Zstandard", "Sources/Base/Zstandard", ["CZstandard", "Primitives"]),
 
         // Net
-        module("HTTP1", "Sources/Net/HTTP1", ["Primitives"]),
+        module("HTTP1", "Sources/Net/HTTP1", ["Digest", "Primitives"]),
         module("HTTP2", "Sources/Net/HTTP2", ["CNghttp2", "GRPC", "Primitives"]),
         module("TLS", "Sources/Net/TLS", ["CLinux", "COpenSSL", "Crypto", "Linux", "Primitives"]),
         module("GRPC", "Sources/Net/GRPC", ["Primitives"]),
@@ -82,11 +83,12 @@ let package = Package(
         // Store
         module("Raft", "Sources/Store/Raft", ["Primitives"]),
         module("MVCC", "Sources/Store/MVCC", ["Primitives", "Protobuf"]),
-        module("StateMachine", "Sources/Store/StateMachine", ["Compatibility", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
+        module(
+            "StateMachine", "Sources/Store/StateMachine", ["Compatibility", "Digest", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
         module("Compatibility", "Sources/Store/Compatibility", []),
-        module("Formats", "Sources/Store/Formats", ["Primitives"]),
+        module("Formats", "Sources/Store/Formats", ["Digest", "Primitives"]),
         module("WAL", "Sources/Store/WAL", ["CLinux", "Formats", "Linux", "Primitives"]),
-        module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Formats", "Linux", "MVCC", "Primitives"]),
+        module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives"]),
 
         // Server
         module("ReplicaCore", "Sources/Server/ReplicaCore", ["Formats", "GRPC", "MVCC", "Primitives", "Raft", "StateMachine"]),
@@ -124,20 +126,20 @@ let package = Package(
             ]),
 
         // Cluster
-        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Formats", "JSON", "Primitives"]),
+        module("Inventory", "Sources/Cluster/Inventory", ["BackupModel", "CLI", "Digest", "Formats", "JSON", "Primitives"]),
         module(
             "Planner", "Sources/Cluster/Planner",
-            ["BackupModel", "CLI", "Compatibility", "Formats", "Inventory", "JSON", "Primitives", "Protobuf"]),
+            ["BackupModel", "CLI", "Compatibility", "Digest", "Formats", "Inventory", "JSON", "Primitives", "Protobuf"]),
         module("Recovery", "Sources/Cluster/Recovery", ["JSON", "Primitives"]),
         module("BackupModel", "Sources/Cluster/Backup/Model", ["JSON", "Primitives", "Protobuf"]),
         module(
             "BackupTargets", "Sources/Cluster/Backup/Targets",
-            ["BackupModel", "CLinux", "COpenSSL", "Crypto", "HTTP1", "Linux", "Primitives", "TLS", "Transport"]),
+            ["BackupModel", "CLinux", "COpenSSL", "Crypto", "Digest", "HTTP1", "Linux", "Primitives", "TLS", "Transport"]),
         module(
             "Backup", "Sources/Cluster/Backup/Archive",
             [
-                "BackupModel", "BackupTargets", "CLinux", "CoveyClient", "Crypto", "Formats", "Inventory", "LMDB", "Linux", "MVCC",
-                "Primitives", "Protobuf", "WAL", "Zstandard",
+                "BackupModel", "BackupTargets", "CLinux", "CoveyClient", "Crypto", "Digest", "Formats", "Inventory", "LMDB", "Linux",
+                "MVCC", "Primitives", "Protobuf", "WAL", "Zstandard",
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
@@ -172,8 +174,8 @@ let package = Package(
         module(
             "Console", "Sources/Cluster/Console",
             [
-                "CLinux", "Crypto", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "TLS",
-                "Transport",
+                "CLinux", "Crypto", "Digest", "HTTP1", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
+                "TLS", "Transport",
             ],
             resources: [.embedInCode("Page/page.html"), .embedInCode("Page/page.css"), .embedInCode("Page/page.js")]),
 
@@ -229,7 +231,7 @@ let package = Package(
         tool("covey-fuzz", "Tests/Fuzz/Generator", ["JSON", "Primitives", "Protobuf", "Raft", "RaftWire", "TestSupport"]),
 
         // Tests
-        tests("PrimitivesTests", "Tests/Unit/Primitives", ["Primitives"]),
+        tests("PrimitivesTests", "Tests/Unit/Primitives", ["Digest", "Primitives"]),
         tests("ProtobufTests", "Tests/Unit/Protobuf", ["GRPC", "JSON", "Primitives", "Protobuf", "TestSupport"], data: true),
         tests("RaftTests", "Tests/Unit/Raft", ["Primitives", "Raft", "TestSupport"], data: true),
         tests("RaftWireTests", "Tests/Unit/RaftWire", ["Primitives", "Raft", "RaftWire"], data: true),
@@ -240,7 +242,7 @@ let package = Package(
         tests(
             "ReplicaCoreTests", "Tests/Unit/ReplicaCore",
             ["Formats", "GRPC", "MVCC", "Primitives", "Protobuf", "Raft", "ReplicaCore", "StateMachine"]),
-        tests("FormatsTests", "Tests/Unit/Formats", ["Formats", "Primitives", "TestSupport"], data: true),
+        tests("FormatsTests", "Tests/Unit/Formats", ["Digest", "Formats", "Primitives", "TestSupport"], data: true),
         tests("CLITests", "Tests/Unit/CLI", ["CLI"]),
         tests("HTTP1Tests", "Tests/Unit/HTTP1", ["HTTP1", "Primitives", "TestSupport"]),
         tests(
@@ -251,11 +253,13 @@ let package = Package(
             ["BackupModel", "Inventory", "InventorySupport", "JSON", "Planner", "Primitives", "Protobuf", "TestSupport"], data: true),
         tests("RecoveryTests", "Tests/Unit/Recovery", ["JSON", "Primitives", "Recovery"]),
         tests(
-            "StorageTests", "Tests/Unit/Storage", ["Formats", "LMDB", "Linux", "MVCC", "Primitives", "TestSupport", "WAL", "covey-crash"]),
+            "StorageTests", "Tests/Unit/Storage",
+            ["Digest", "Formats", "LMDB", "Linux", "MVCC", "Primitives", "TestSupport", "WAL", "covey-crash"]),
         tests("ConfigurationTests", "Tests/Unit/Configuration", ["CLI", "Compatibility", "Daemon", "Telemetry", "TestSupport"]),
         tests(
             "TransportTests", "Tests/Unit/Transport",
-            ["CNghttp2", "Crypto", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS", "TestSupport", "Transport"], data: true),
+            ["CNghttp2", "Crypto", "Digest", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS", "TestSupport", "Transport"], data: true
+        ),
         tests(
             "ClientTests", "Tests/Unit/Client",
             ["CoveyClient", "Crypto", "GRPC", "Linux", "Primitives", "Protobuf", "TestSupport", "Transport"]),
@@ -288,7 +292,10 @@ let package = Package(
         tests("ClusterTests", "Tests/Unit/Cluster", ["TestSupport", "covey", "covey-fuzz"]),
         tests(
             "BackupTests", "Tests/Unit/Backup",
-            ["Backup", "BackupModel", "BackupTargets", "Crypto", "Formats", "MVCC", "Primitives", "Protobuf", "TestSupport", "Zstandard"]),
+            [
+                "Backup", "BackupModel", "BackupTargets", "Crypto", "Digest", "Formats", "MVCC", "Primitives", "Protobuf", "TestSupport",
+                "Zstandard",
+            ]),
         tests("TelemetryTests", "Tests/Unit/Telemetry", ["JSON", "Linux", "Primitives", "Systemd", "Telemetry"]),
         tests("LintTests", "Tests/Unit/Lint", []),
     ]

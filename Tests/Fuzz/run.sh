@@ -21,7 +21,7 @@ if [ "$target" = cluster ]; then
 fi
 case $target in
 wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Net/GRPC Net/HTTP2' ;;
-peers) file=FuzzPeers.swift modules='Base/Primitives Base/Protobuf Net/HTTP1 Store/Raft Server/RaftWire Store/Formats' ;;
+peers) file=FuzzPeers.swift modules='Base/Primitives Base/Digest Base/Protobuf Net/HTTP1 Store/Raft Server/RaftWire Store/Formats' ;;
 *)
     echo "run.sh: there is no target '$target': wire, peers, cluster, all" >&2
     exit 2
@@ -36,7 +36,8 @@ compile() {
     name=$1
     shift
     swiftc -O -g -swift-version 6 -enable-experimental-feature Lifetimes -parse-as-library -wmo -enable-testing -suppress-warnings \
-        -package-name covey -module-name "$name" -sanitize=fuzzer,address -I "$build/$target" "$@"
+        -package-name covey -module-name "$name" -sanitize=fuzzer,address -I "$build/$target" \
+        -I "$root/Sources/C/COpenSSL" "$@"
 }
 objects=
 for module in $modules; do

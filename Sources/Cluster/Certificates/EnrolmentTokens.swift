@@ -5,6 +5,7 @@
 //     .covey/main/tokens/ID.used    gone
 
 import Crypto
+import Digest
 import Glibc
 import JSON
 import Linux

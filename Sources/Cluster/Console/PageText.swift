@@ -2,6 +2,7 @@
 // so the browser runs no other script, even if one were injected.
 
 import Crypto
+import Digest
 import Primitives
 
 enum PageText {

@@ -2,6 +2,7 @@
 // nanoseconds. Two files that mean the same therefore have the same digest. The digest leaves out the generation, which counts the
 // digests.
 
+import Digest
 import Formats
 import JSON
 import Primitives
@@ -21,7 +22,7 @@ package enum Canonical {
 
     package static func digest(_ resolved: Resolved) -> InventoryDigest {
         let text = json(resolved, withGeneration: false).text()
-        return InventoryDigest(hex: Hexadecimal.encode(SHA256.of(Array(text.utf8))))
+        return InventoryDigest(hex: Hexadecimal.encode(SHA256Digest.hash(Array(text.utf8))))
     }
 
     private static func node(_ resolved: Resolved) -> JSONValue {

@@ -6,6 +6,7 @@
 //
 // Each record names its host and its cluster. The log of one host, copied onto another, is therefore not taken for that host's own.
 
+import Digest
 import Formats
 import JSON
 import Primitives
@@ -83,7 +84,7 @@ package struct AuditChain: Sendable {
         guard line.count > 65 else { return nil }
         let hash = String(decoding: line.prefix(64), as: UTF8.self)
         let rest = Array(line.dropFirst(65))
-        guard hash == Hexadecimal.encode(SHA256.of(rest)), let json = try? JSONValue(parsing: rest) else { return nil }
+        guard hash == Hexadecimal.encode(SHA256Digest.hash(rest)), let json = try? JSONValue(parsing: rest) else { return nil }
         return (hash, json)
     }
 

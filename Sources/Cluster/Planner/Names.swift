@@ -1,5 +1,6 @@
 // The name and address of a host, names that are safe in paths, and the hash that identifies a text.
 
+import Digest
 import Formats
 import JSON
 import Primitives
@@ -43,5 +44,5 @@ package func isPlainName(_ name: String) -> Bool {
 }
 
 package enum InventoryHash {
-    package static func of(_ text: String) -> String { Hexadecimal.encode(SHA256.of(Array(text.utf8))) }
+    package static func of(_ text: String) -> String { Hexadecimal.encode(SHA256Digest.hash(Array(text.utf8))) }
 }

@@ -6,6 +6,7 @@
 // A frame's header is checked before its payload is read, and its length before anything is stored. A peer can make us buffer at most one
 // message of `messageBytesMax` plus fourteen bytes. Errors are fatal to the connection; `closeCode` is sent to the peer.
 
+import Digest
 import Primitives
 
 package struct WebSocketError: Error, Equatable, Sendable, CustomStringConvertible {
@@ -32,7 +33,7 @@ package enum WebSocket {
 
     /// Computes the Sec-WebSocket-Accept value for a client's Sec-WebSocket-Key.
     package static func accept(_ key: String) -> String {
-        Base64.encode(SHA1.digest(Array((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").utf8)))
+        Base64.encode(SHA1Digest.hash(Array((key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11").utf8)))
     }
 
     /// A valid key is sixteen bytes in base64.

@@ -2,12 +2,13 @@
 //
 //   snapshot file = bbolt image, a multiple of 512 bytes | SHA-256 of the image (32 bytes)
 
+import Digest
 import Primitives
 
 package enum SnapshotFile {
     /// Whether a file of this length ends with a digest, and the length of the database in it.
     package static func layout(fileBytes: Int) -> (imageBytes: Int, hasDigest: Bool) {
-        fileBytes % 512 == SHA256.digestBytes ? (fileBytes - SHA256.digestBytes, true) : (fileBytes, false)
+        fileBytes % 512 == SHA256Digest.digestBytes ? (fileBytes - SHA256Digest.digestBytes, true) : (fileBytes, false)
     }
 }
 

@@ -7,6 +7,7 @@
 // cannot reuse pages that were freed since. Memory: one page for each tree level, and the chunk. Do not use it on a network loop's
 // thread, because reading may have to wait for the disk. Use it from one thread, and release it when done.
 
+import Digest
 import Formats
 import MVCC
 import Primitives
@@ -15,7 +16,7 @@ package final class SnapshotImage {
     private let environment: Environment
     private let reader: Reader
     private var writer: BoltImageWriter
-    private var hash = SHA256()
+    private let hash = SHA256Digest()
     private var table: StoreTable?
     private var walk: TableWalk?
     private var finished = false
@@ -26,7 +27,7 @@ package final class SnapshotImage {
     package let imageBytes: Int
     package let trees: [BoltTree]
     /// The size of the file including the digest.
-    package var fileBytes: Int { imageBytes + (hashes ? SHA256.digestBytes : 0) }
+    package var fileBytes: Int { imageBytes + (hashes ? SHA256Digest.digestBytes : 0) }
     package var remainingBytes: Int { fileBytes - sent }
 
     private let hashes: Bool

@@ -4,6 +4,7 @@ import Backup
 import BackupModel
 import BackupTargets
 import Crypto
+import Digest
 import Formats
 import Glibc
 import MVCC
@@ -90,7 +91,7 @@ private struct Story {
         }
         writer.finish()
         let file = try DigestedFile(path)
-        try file.append(writer.output + SHA256.of(writer.output))
+        try file.append(writer.output + SHA256Digest.hash(writer.output))
         _ = try file.finish()
     }
 }

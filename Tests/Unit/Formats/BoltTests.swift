@@ -1,3 +1,4 @@
+import Digest
 import Formats
 import Primitives
 import TestSupport
@@ -44,7 +45,7 @@ import Testing
         let bytes = try Recorded.file(file)
         let layout = SnapshotFile.layout(fileBytes: bytes.count)
         #expect(layout.hasDigest)
-        #expect(SHA256.of(Array(bytes[..<layout.imageBytes])) == Array(bytes[layout.imageBytes...]))
+        #expect(SHA256Digest.hash(Array(bytes[..<layout.imageBytes])) == Array(bytes[layout.imageBytes...]))
         return Array(bytes[..<layout.imageBytes])
     }
 
@@ -174,19 +175,5 @@ import Testing
         bytes[20] ^= 1
         bytes[4096 + 20] ^= 1
         #expect(throws: BoltDamage.self) { try BoltImage(bytes) }
-    }
-
-    @Test(arguments: [
-        ("", "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"),
-        ("abc", "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"),
-        (
-            "abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq",
-            "248d6a61d20638b8e5c026930c3e6039a33ce45964ff2167f6ecedd419db06c1"
-        ),
-    ]) func `SHA-256 of the standard's examples`(text: String, digest: String) {
-        #expect(Hexadecimal.encode(SHA256.of(Bytes(text.utf8))) == digest)
-        var hash = SHA256()
-        for byte in text.utf8 { hash.update([byte].rawSpan) }
-        #expect(Hexadecimal.encode(hash.finish()) == digest)
     }
 }

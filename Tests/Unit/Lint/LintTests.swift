@@ -44,6 +44,9 @@ private let pureModules = [
     "Inventory": "Cluster/Inventory", "Planner": "Cluster/Planner", "Recovery": "Cluster/Recovery", "BackupModel": "Cluster/Backup/Model",
 ]
 
+/// Thin wrappers of deterministic C libraries that count as pure, each with the one C module that it may import.
+private let pureWrappers = ["Digest": "COpenSSL"]
+
 /// The code that operates clusters.
 private let controlPlane = ["Sources/Cluster", "Sources/Tools/CoveyCLI"]
 
@@ -77,9 +80,16 @@ private func imports(_ line: Substring) -> String? {
 @Suite struct LintTests {
     @Test func `pure modules import only pure modules`() {
         let found = pureModules.values.flatMap {
-            offenders("Sources/" + $0) { line in imports(line).map { pureModules[$0] == nil } ?? false }
+            offenders("Sources/" + $0) { line in imports(line).map { pureModules[$0] == nil && pureWrappers[$0] == nil } ?? false }
         }
         #expect(found == [])
+    }
+
+    @Test func `a pure wrapper imports only Primitives and its C library`() {
+        for (module, library) in pureWrappers {
+            let found = offenders("Sources/Base/" + module) { line in imports(line).map { $0 != "Primitives" && $0 != library } ?? false }
+            #expect(found == [])
+        }
     }
 
     /// The agent and the operator's commands share the planner and the operations, and do not know each other.

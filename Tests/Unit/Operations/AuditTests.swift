@@ -1,6 +1,7 @@
 // The audit log as files (torn, changed, shortened, rotated), and as the agent writes it.
 
 import Crypto
+import Digest
 import GRPC
 import Glibc
 import JSON

@@ -1,6 +1,7 @@
 // The status page: who may see it, what a browser receives, and that it is told of each change.
 
 import Crypto
+import Digest
 import HTTP1
 import InventorySupport
 import JSON

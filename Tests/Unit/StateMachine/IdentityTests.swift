@@ -8,15 +8,6 @@ import Testing
 @testable import StateMachine
 
 @Suite struct IdentityTests {
-    @Test func `sha-1 of known texts`() {
-        #expect(Hexadecimal.encode(SHA1.digest(bytes("abc"))) == "a9993e364706816aba3e25717850c26c9cd0d89d")
-        #expect(Hexadecimal.encode(SHA1.digest([])) == "da39a3ee5e6b4b0d3255bfef95601890afd80709")
-        let long = "abcdbcdecdefdefgefghfghighijhijkijkljklmklmnlmnomnopnopq"
-        #expect(Hexadecimal.encode(SHA1.digest(bytes(long))) == "84983e441c3bd26ebaae4aa1f95129e5e54670f1")
-        let million = Bytes(repeating: 0x61, count: 1_000_000)
-        #expect(Hexadecimal.encode(SHA1.digest(million)) == "34aa973cd4c4daa4f61eeb2bdbad27316534016f")
-    }
-
     private struct Table: Decodable {
         struct Bootstrap: Decodable {
             struct Node: Decodable { var name: String; var peer_urls: [String] }

@@ -1,6 +1,7 @@
 // Snapshots streamed from the store are read by our own reader and by real tools: etcdutl checks and restores them, and a real
 // server reports the same HashKV. COVEY_LARGE=1 makes the store large (200,000 keys).
 
+import Digest
 import Formats
 import Glibc
 import LMDB
@@ -83,7 +84,7 @@ import Testing
         var file: Bytes = []
         while let piece = image.next(1000) { file += piece }
         let body = Array(file[..<image.imageBytes])
-        #expect(SHA256.of(body) == Array(file[image.imageBytes...]))
+        #expect(SHA256Digest.hash(body) == Array(file[image.imageBytes...]))
         let read = try BoltImage(body)
         let status = try SnapshotStatus(read)
         #expect(status.revision == 1001 && status.totalKeys == 1003 && status.totalBytes == image.imageBytes)

@@ -2,6 +2,7 @@
 // write.
 
 import Crypto
+import Digest
 import Glibc
 import Primitives
 import TestSupport

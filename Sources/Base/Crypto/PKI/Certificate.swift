@@ -1,6 +1,7 @@
 // An X.509 certificate, with accessors for its names, serial number, validity and key.
 
 import COpenSSL
+import Digest
 import Glibc
 import Linux
 import Primitives

@@ -1,38 +1,7 @@
-// SHA-256, HMAC and random bytes from OpenSSL.
+// HMAC and random bytes from OpenSSL.
 
 import COpenSSL
 import Primitives
-
-/// Computes the SHA-256 of bytes that arrive in pieces.
-@safe package final class SHA256Digest {
-    private let context: OpaquePointer
-
-    package init() {
-        unsafe context = EVP_MD_CTX_new()!
-        invariant(unsafe EVP_DigestInit_ex(context, EVP_sha256(), nil) == 1, "SHA-256 is always there")
-    }
-
-    deinit { unsafe EVP_MD_CTX_free(context) }
-
-    package func update(_ bytes: RawSpan) {
-        _ = unsafe bytes.withUnsafeBytes { unsafe EVP_DigestUpdate(context, $0.baseAddress, $0.count) }
-    }
-
-    package func update(_ bytes: [UInt8]) { update(bytes.rawSpan) }
-
-    /// Returns the digest. The object must not be used afterwards.
-    package func finish() -> [UInt8] {
-        var digest = [UInt8](repeating: 0, count: 32)
-        invariant(unsafe EVP_DigestFinal_ex(context, &digest, nil) == 1, "a digest finishes once")
-        return digest
-    }
-
-    package static func hash(_ bytes: [UInt8]) -> [UInt8] {
-        let digest = SHA256Digest()
-        digest.update(bytes)
-        return digest.finish()
-    }
-}
 
 /// HMAC-SHA-256.
 package enum MessageCode {

@@ -1,6 +1,7 @@
 // Computes the SHA-256 of a file of any size, piece by piece.
 
 import CLinux
+import Digest
 import Glibc
 import Linux
 import Primitives

@@ -5,6 +5,7 @@
 
 import BackupModel
 import Crypto
+import Digest
 import Formats
 import Linux
 import Primitives

@@ -3,6 +3,7 @@
 import BackupModel
 import CLinux
 import Crypto
+import Digest
 import Formats
 import Glibc
 import Linux

@@ -5,6 +5,7 @@
 import BackupModel
 import BackupTargets
 import Crypto
+import Digest
 import Linux
 import Primitives
 

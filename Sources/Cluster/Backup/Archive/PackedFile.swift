@@ -3,6 +3,7 @@
 import BackupModel
 import BackupTargets
 import Crypto
+import Digest
 import Primitives
 import Zstandard
 

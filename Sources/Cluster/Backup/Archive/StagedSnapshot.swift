@@ -4,6 +4,7 @@
 import BackupModel
 import CoveyClient
 import Crypto
+import Digest
 import Formats
 import Glibc
 import Linux

@@ -4,6 +4,7 @@
 import BackupModel
 import COpenSSL
 import Crypto
+import Digest
 import HTTP1
 import Primitives
 

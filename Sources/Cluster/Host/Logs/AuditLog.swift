@@ -9,6 +9,7 @@
 
 import CLinux
 import Crypto
+import Digest
 import Glibc
 import JSON
 import Linux

@@ -2,6 +2,7 @@
 // uses it.
 
 import Crypto
+import Digest
 import GRPC
 import Inventory
 import JSON

@@ -1,6 +1,7 @@
 // Computes member and cluster ids (docs/spec/consensus.md#ids). Members that compute different ids from the same flags would never
 // find each other, so the arithmetic must match etcd's to the bit.
 
+import Digest
 import Primitives
 
 extension MemberID {
@@ -8,7 +9,7 @@ extension MemberID {
     /// for a member that is added later. The name does not matter.
     package init(peerURLs: [String], salt: String) {
         let sorted = peerURLs.map { Bytes($0.utf8) }.sorted(by: precedes)
-        let digest = SHA1.digest(sorted.flatMap { $0 } + Bytes(salt.utf8))
+        let digest = SHA1Digest.hash(sorted.flatMap { $0 } + Bytes(salt.utf8))
         self.init(digest.prefix(8).reduce(0) { $0 << 8 | UInt64($1) })
     }
 
@@ -32,7 +33,7 @@ extension MemberID {
 extension ClusterID {
     /// Computes the id from the members of a new cluster. It never changes afterwards.
     package init(bootstrapMembers: [MemberID]) {
-        let digest = SHA1.digest(bootstrapMembers.sorted().flatMap { bigEndian($0.rawValue) })
+        let digest = SHA1Digest.hash(bootstrapMembers.sorted().flatMap { bigEndian($0.rawValue) })
         self.init(digest.prefix(8).reduce(0) { $0 << 8 | UInt64($1) })
     }
 }

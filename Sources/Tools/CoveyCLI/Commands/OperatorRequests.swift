@@ -4,6 +4,7 @@
 import CLI
 import Certificates
 import Crypto
+import Digest
 import Inventory
 import JSON
 import Operations

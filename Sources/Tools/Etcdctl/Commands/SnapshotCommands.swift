@@ -2,6 +2,7 @@
 
 import CLI
 import CoveyClient
+import Digest
 import EtcdToolSupport
 import Etcdutl
 import Formats
@@ -94,12 +95,12 @@ enum SnapshotCommands {
 
 /// Checks the SHA-256 at the end of a snapshot stream while the stream is written. For that it always holds back the last bytes.
 struct SnapshotDigest {
-    private var hash = SHA256()
+    private let hash = SHA256Digest()
     private var tail: Bytes = []
 
     mutating func update(_ piece: Bytes) {
         let all = tail + piece
-        let ready = max(0, all.count - SHA256.digestBytes)
+        let ready = max(0, all.count - SHA256Digest.digestBytes)
         hash.update(all.rawSpan.extracting(0..<ready))
         tail = Bytes(all[ready...])
     }
@@ -109,7 +110,6 @@ struct SnapshotDigest {
         guard SnapshotFile.layout(fileBytes: bytes).hasDigest else {
             return "sha256 checksum not found [bytes: \(bytes)]"
         }
-        var hash = hash
         let computed = hash.finish()
         guard computed == tail else {
             return "the snapshot was corrupted in transit: expected sha256 \(Hexadecimal.encode(tail)), "

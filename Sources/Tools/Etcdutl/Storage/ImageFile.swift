@@ -2,6 +2,7 @@
 // matter.
 
 import CLinux
+import Digest
 import EtcdToolSupport
 import Formats
 import Glibc
@@ -61,14 +62,14 @@ final class ImageFile {
     func digest() throws(BoltDamage) -> Digest {
         let (imageBytes, hasDigest) = layout
         guard hasDigest else { return .absent }
-        var hash = SHA256()
+        let hash = SHA256Digest()
         var offset = 0
         while offset < imageBytes {
             let piece = try read(offset, min(1 << 20, imageBytes - offset))
             hash.update(piece.rawSpan)
             offset += piece.count
         }
-        let expected = try read(imageBytes, SHA256.digestBytes)
+        let expected = try read(imageBytes, SHA256Digest.digestBytes)
         let found = hash.finish()
         return expected == found ? .good : .bad(expected: expected, found: found)
     }
