@@ -8,7 +8,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
-APT := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-dev libcrypt-dev libzstd-dev pkg-config protobuf-compiler \
+APT := libnghttp2-dev liblmdb-dev libssl-dev libsystemd-dev libyaml-dev libcrypt-dev libzstd-dev zlib1g-dev pkg-config protobuf-compiler \
 	etcd-server etcd-client nghttp2-client curl python3-venv python3-markdown openssl iproute2 dpkg-dev binutils
 # Dynamic exclusivity checks (is a class's field read while it is being written?) are on only in debug builds and tests, because
 # without them a put costs a tenth less. The flag is here and not in Package.swift, because other packages cannot depend on a

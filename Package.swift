@@ -58,6 +58,7 @@ let package = Package(
         library("CSystemd", "libsystemd", "libsystemd-dev"),
         library("CYAML", "yaml-0.1", "libyaml-dev"),
         library("CCrypt", "libcrypt", "libcrypt-dev"),
+        library("CZlib", "zlib", "zlib1g-dev"),
         library("CZstandard", "libzstd", "libzstd-dev"),
 
         // Base
@@ -71,14 +72,15 @@ let package = Package(
         module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
         module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),
+        module("Zlib", "Sources/Base/Zlib", ["CZlib", "Primitives"]),
         module("Zstandard", "Sources/Base/Zstandard", ["CZstandard", "Primitives"]),
 
         // Net
         module("HTTP1", "Sources/Net/HTTP1", ["Digest", "Primitives"]),
         module("HTTP2", "Sources/Net/HTTP2", ["CNghttp2", "GRPC", "Primitives"]),
         module("TLS", "Sources/Net/TLS", ["CLinux", "COpenSSL", "Crypto", "Linux", "Primitives"]),
-        module("GRPC", "Sources/Net/GRPC", ["Primitives"]),
-        module("Transport", "Sources/Net/Transport", ["CLinux", "Crypto", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS"]),
+        module("GRPC", "Sources/Net/GRPC", ["Primitives", "Zlib"]),
+        module("Transport", "Sources/Net/Transport", ["CLinux", "Crypto", "GRPC", "HTTP1", "HTTP2", "Linux", "Primitives", "TLS", "Zlib"]),
 
         // Store
         module("Raft", "Sources/Store/Raft", ["Primitives"]),
@@ -232,7 +234,8 @@ let package = Package(
 
         // Tests
         tests("PrimitivesTests", "Tests/Unit/Primitives", ["Digest", "Primitives"]),
-        tests("ProtobufTests", "Tests/Unit/Protobuf", ["GRPC", "JSON", "Primitives", "Protobuf", "TestSupport"], data: true),
+        tests(
+            "ProtobufTests", "Tests/Unit/Protobuf", ["CZlib", "GRPC", "JSON", "Primitives", "Protobuf", "TestSupport", "Zlib"], data: true),
         tests("RaftTests", "Tests/Unit/Raft", ["Primitives", "Raft", "TestSupport"], data: true),
         tests("RaftWireTests", "Tests/Unit/RaftWire", ["Primitives", "Raft", "RaftWire"], data: true),
         tests("MVCCTests", "Tests/Unit/MVCC", ["MVCC", "Primitives", "Protobuf", "TestSupport"], data: true),

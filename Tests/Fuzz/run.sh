@@ -20,7 +20,7 @@ if [ "$target" = cluster ]; then
     exec "$root/.deps/venv/bin/python" "$here/cluster.py" --seconds "$(((seconds + 1) / 2))" "$@"
 fi
 case $target in
-wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Net/GRPC Net/HTTP2' ;;
+wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Base/Zlib Net/GRPC Net/HTTP2' ;;
 peers) file=FuzzPeers.swift modules='Base/Primitives Base/Digest Base/Protobuf Net/HTTP1 Store/Raft Server/RaftWire Store/Formats' ;;
 *)
     echo "run.sh: there is no target '$target': wire, peers, cluster, all" >&2
@@ -37,7 +37,7 @@ compile() {
     shift
     swiftc -O -g -swift-version 6 -enable-experimental-feature Lifetimes -parse-as-library -wmo -enable-testing -suppress-warnings \
         -package-name covey -module-name "$name" -sanitize=fuzzer,address -I "$build/$target" \
-        -I "$root/Sources/C/COpenSSL" "$@"
+        -I "$root/Sources/C/COpenSSL" -I "$root/Sources/C/CZlib" "$@"
 }
 objects=
 for module in $modules; do

@@ -14,7 +14,7 @@ from .processes import LabError, run
 
 SUITE = os.environ.get("LAB_SUITE", "bookworm")
 BASE = ["systemd", "systemd-sysv", "dbus", "iproute2", "procps"]
-LIBRARIES = ["libc6", "libcrypt1", "libgcc-s1", "liblmdb0", "libnghttp2-14", "libssl3", "libstdc++6", "libyaml-0-2", "libzstd1"]
+LIBRARIES = ["libc6", "libcrypt1", "libgcc-s1", "liblmdb0", "libnghttp2-14", "libssl3", "libstdc++6", "libyaml-0-2", "libzstd1", "zlib1g"]
 
 # Units that would only cost time or touch the machine. Not logind: its D-Bus name is asked for by `systemctl reboot`.
 MASKED = """

@@ -45,7 +45,7 @@ private let pureModules = [
 ]
 
 /// Thin wrappers of deterministic C libraries that count as pure, each with the one C module that it may import.
-private let pureWrappers = ["Digest": "COpenSSL"]
+private let pureWrappers = ["Digest": "COpenSSL", "Zlib": "CZlib"]
 
 /// The code that operates clusters.
 private let controlPlane = ["Sources/Cluster", "Sources/Tools/CoveyCLI"]

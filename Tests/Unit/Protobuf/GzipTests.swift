@@ -1,6 +1,8 @@
+import CZlib
 import Primitives
 import TestSupport
 import Testing
+import Zlib
 
 @testable import GRPC
 
@@ -9,12 +11,14 @@ import Testing
         (Int($0[0])!, UInt32($0[1])!, Hexadecimal.decode($0[2])!)
     }
 
+    private static func checksum(_ bytes: Bytes) -> UInt32 { UInt32(crc32(0, bytes, UInt32(bytes.count))) }
+
     @Test func `zlib's output reads back`() throws {
         #expect(Self.recorded.count > 20)
         for (size, checksum, bytes) in Self.recorded {
             let plain = try Gzip.decompress(bytes.rawSpan, bytesMax: size)
             #expect(plain.count == size)
-            #expect(CRC32.of(plain) == checksum)
+            #expect(Self.checksum(plain) == checksum)
         }
     }
 
@@ -37,7 +41,7 @@ import Testing
                 damaged[i / 8] ^= 1 << UInt8(i % 8)
                 guard let plain = try? Gzip.decompress(damaged.rawSpan, bytesMax: size) else { continue }
                 // What the checksum does not cover: padding bits, a name.
-                #expect(CRC32.of(plain) == checksum && plain.count == size, "bit \(i)")
+                #expect(Self.checksum(plain) == checksum && plain.count == size, "bit \(i)")
             }
         }
     }
@@ -48,6 +52,18 @@ import Testing
     func `no gzip`(hex: String) throws {
         let bytes = try #require(Hexadecimal.decode(hex.filter { $0 != " " }))
         #expect(throws: Gzip.Failure.self) { try Gzip.decompress(bytes.rawSpan, bytesMax: 100) }
+    }
+
+    @Test(arguments: [
+        ("1f8b0800000000000003 0300 00000000 000000", "unexpected EOF"),
+        ("1f8c0800000000000003 0300 00000000 00000000", "invalid header"),
+        ("1f8b0800000000000003 0300 01000000 00000000", "invalid checksum"),
+        ("1f8b0800000000000003 0300 00000000 01000000", "invalid length"),
+        ("1f8b0800000000000003 0300 00000000 00000000 00", "unexpected EOF"),
+    ])
+    func `corrupt input is reported with its reason`(hex: String, reason: String) throws {
+        let bytes = try #require(Hexadecimal.decode(hex.filter { $0 != " " }))
+        #expect(throws: Gzip.Failure.damaged(reason)) { try Gzip.decompress(bytes.rawSpan, bytesMax: 100) }
     }
 
     @Test func `statuses of bad messages`() throws {

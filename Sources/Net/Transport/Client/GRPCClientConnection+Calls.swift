@@ -3,6 +3,7 @@
 import GRPC
 import HTTP2
 import Primitives
+import Zlib
 
 extension GRPCClientConnection {
     /// Starts a call. Nil when this connection takes no more calls, so that another one is needed.
