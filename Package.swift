@@ -58,6 +58,8 @@ let package = Package(
         library("CSystemd", "libsystemd", "libsystemd-dev"),
         library("CYAML", "yaml-0.1", "libyaml-dev"),
         library("CCrypt", "libcrypt", "libcrypt-dev"),
+        // Part of the C library, so it has no pkg-config file.
+        .systemLibrary(name: "CResolver", path: "Sources/C/CResolver"),
         library("CZlib", "zlib", "zlib1g-dev"),
         library("CZstandard", "libzstd", "libzstd-dev"),
 
@@ -67,7 +69,7 @@ let package = Package(
         module("Protobuf", "Sources/Base/Protobuf", ["Primitives"], exclude: ["Protos"]),
         module("JSON", "Sources/Base/JSON", ["Primitives", "Protobuf"]),
         module("CLI", "Sources/Base/CLI", ["Primitives"]),
-        module("Linux", "Sources/Base/Linux", ["CLinux", "Primitives"]),
+        module("Linux", "Sources/Base/Linux", ["CLinux", "CResolver", "Primitives"]),
         module("Telemetry", "Sources/Base/Telemetry", ["JSON", "Linux", "Primitives"]),
         module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),

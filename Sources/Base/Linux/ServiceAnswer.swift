@@ -1,4 +1,6 @@
-/// Reads the SRV records in a DNS answer (RFC 1035 and 2782). It accepts any bytes that a name server may send.
+import CResolver
+
+/// Parses the SRV records (RFC 2782) of a DNS response with the resolver library. The input is untrusted.
 package enum ServiceAnswer {
     package struct Record: Equatable, Sendable {
         package var priority: Int
@@ -14,52 +16,29 @@ package enum ServiceAnswer {
         }
     }
 
-    /// The records by priority and then by weight, heaviest first. Of a truncated or malformed answer, the valid part is used.
-    package static func records(_ answer: [UInt8]) -> [Record] {
-        guard answer.count >= 12 else { return [] }
-        var at = 12
-        for _ in 0..<number(answer, 4) {
-            guard let end = name(answer, at)?.end else { return [] }
-            at = end + 4
-        }
+    /// Returns the records by ascending priority, then by descending weight. A response with broken framing has no records; a
+    /// single record with an invalid target is skipped.
+    package static func records(_ response: [UInt8]) -> [Record] {
         var records: [Record] = []
-        for _ in 0..<number(answer, 6) {
-            guard let end = name(answer, at)?.end, end + 10 <= answer.count else { break }
-            let type = number(answer, end)
-            let data = end + 10
-            at = data + number(answer, end + 8)
-            guard at <= answer.count else { break }
-            guard type == 33, data + 6 < at, let host = name(answer, data + 6)?.text else { continue }
-            records.append(
-                Record(
-                    priority: number(answer, data), weight: number(answer, data + 2), host: host,
-                    port: number(answer, data + 4)))
+        // `message` and `resource` point into the buffer, and do not outlive this closure.
+        unsafe response.withUnsafeBufferPointer { buffer in
+            var message = unsafe ns_msg()
+            guard let start = buffer.baseAddress, unsafe ns_initparse(start, Int32(clamping: buffer.count), &message) == 0 else { return }
+            var resource = unsafe ns_rr()
+            var index: Int32 = 0
+            while unsafe ns_parserr(&message, ns_s_an, index, &resource) == 0 {
+                index += 1
+                // The data consists of priority, weight and port (16 bits each), followed by the target name.
+                guard unsafe resource.type == ns_t_srv.rawValue, unsafe resource.rdlength > 6, let data = unsafe resource.rdata else {
+                    continue
+                }
+                var name = [CChar](repeating: 0, count: Int(NS_MAXDNAME))
+                guard unsafe dn_expand(start, start + buffer.count, data + 6, &name, NS_MAXDNAME) >= 0 else { continue }
+                let host = String(decoding: name.prefix { $0 != 0 }.map { UInt8(truncatingIfNeeded: $0) }, as: UTF8.self)
+                let (priority, weight, port) = unsafe (ns_get16(data), ns_get16(data + 2), ns_get16(data + 4))
+                records.append(Record(priority: Int(priority), weight: Int(weight), host: host, port: Int(port)))
+            }
         }
         return records.sorted { ($0.priority, -$0.weight) < ($1.priority, -$1.weight) }
-    }
-
-    private static func number(_ bytes: [UInt8], _ at: Int) -> Int { Int(bytes[at]) << 8 | Int(bytes[at + 1]) }
-
-    /// Reads a name without its last dot, and returns where the rest begins. Pointers may only point backwards.
-    private static func name(_ bytes: [UInt8], _ start: Int) -> (text: String, end: Int)? {
-        var labels: [String] = []
-        var at = start
-        var end: Int?
-        while at < bytes.count {
-            let length = Int(bytes[at])
-            if length == 0 { return (labels.joined(separator: "."), end ?? at + 1) }
-            if length >= 0xc0 {
-                guard at + 1 < bytes.count else { return nil }
-                let target = (length & 0x3f) << 8 | Int(bytes[at + 1])
-                guard target < at else { return nil }
-                end = end ?? at + 2
-                at = target
-                continue
-            }
-            guard length < 64, at + 1 + length <= bytes.count, labels.count < 128 else { return nil }
-            labels.append(String(decoding: bytes[at + 1..<at + 1 + length], as: UTF8.self))
-            at += 1 + length
-        }
-        return nil
     }
 }

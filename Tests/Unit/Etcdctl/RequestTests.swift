@@ -202,10 +202,16 @@ private func bytes(_ text: String) -> Bytes { Bytes(text.utf8) }
     }
 
     @Test func `that are cut off do no harm`() {
-        for count in 0..<Self.answer.count { _ = ServiceAnswer.records(Bytes(Self.answer.prefix(count))) }
+        for count in 0..<Self.answer.count { #expect(ServiceAnswer.records(Bytes(Self.answer.prefix(count))) == []) }
         var loop = Self.answer
         loop[12] = 0xc0
         loop[13] = 12
         #expect(ServiceAnswer.records(loop) == [])
+    }
+
+    @Test func `with an invalid target are skipped`() {
+        var response = Self.answer
+        response[response.count - 1] = 0xff  // a compression pointer past the end
+        #expect(ServiceAnswer.records(response) == [ServiceAnswer.Record(priority: 2, weight: 5, host: "b.x", port: 2379)])
     }
 }
