@@ -1,0 +1,153 @@
+// An open file, on which every system call is checked. `FileSystem` has the operations on paths.
+
+import CLinux
+import Glibc
+
+/// Owns a file descriptor. After writing, call `close()` to see its error; otherwise `deinit` closes the file.
+package struct DiskFile: ~Copyable {
+    /// -1 after `close()`, so that later calls fail with `EBADF`.
+    package private(set) var descriptor: Int32
+    /// The path, for error messages.
+    package var path: String
+    /// True if writes use `O_DIRECT`. Their memory, offset and length must then be aligned to disk blocks.
+    package private(set) var bypassesCache = false
+
+    package init(opening path: String, _ flags: Int32, mode: mode_t = 0o600) throws(SystemError) {
+        let descriptor = unsafe covey_open(path, flags, mode)
+        guard descriptor >= 0 else { throw SystemError("open", path) }
+        self.descriptor = descriptor
+        self.path = path
+    }
+
+    deinit { if descriptor >= 0 { Glibc.close(descriptor) } }
+
+    /// Some file systems, such as NFS, report write errors only here.
+    package mutating func close() throws(SystemError) {
+        defer { descriptor = -1 }
+        // Linux releases the descriptor even if the call is interrupted.
+        guard Glibc.close(descriptor) == 0 || errno == EINTR else { throw SystemError("close", path) }
+    }
+
+    package func status() throws(SystemError) -> stat {
+        var status = stat()
+        guard unsafe fstat(descriptor, &status) == 0 else { throw SystemError("stat", path) }
+        return status
+    }
+
+    package func size() throws(SystemError) -> Int { Int(try status().st_size) }
+
+    /// Turns direct I/O on or off. If the file system refuses, the setting stays as it was.
+    package mutating func bypassCache(_ bypass: Bool = true) {
+        if covey_bypass_cache(descriptor, bypass ? 1 : 0) == 0 { bypassesCache = bypass }
+    }
+
+    // MARK: Writing
+
+    /// Writes all of `bytes[range]`, or throws.
+    package func write(_ bytes: [UInt8], _ range: Range<Int>, at offset: Int, _ failpoint: Failpoint? = nil) throws(SystemError) {
+        let injected = try InjectedWrite(failpoint, range, path)
+        let error = unsafe bytes.withUnsafeBytes { buffer in
+            unsafe write(UnsafeRawBufferPointer(rebasing: buffer[injected.range]), at: offset)
+        }
+        if error != 0 { throw SystemError("write", path, code: error) }
+        if let error = injected.error { throw error }
+    }
+
+    /// Writes the whole buffer, continuing after short writes. Returns 0 or an errno value.
+    package func write(_ bytes: UnsafeRawBufferPointer, at offset: Int) -> Int32 {
+        var done = 0
+        while done < bytes.count {
+            let count = unsafe pwrite(
+                descriptor, bytes.baseAddress.unsafelyUnwrapped + done, bytes.count - done, offset + done)
+            if count > 0 {
+                done += count
+            } else if count == 0 {
+                return EIO
+            } else if errno != EINTR {
+                return errno
+            }
+        }
+        return 0
+    }
+
+    /// Makes the data durable, with only the metadata that is needed to read it back.
+    package func syncData(_ failpoint: Failpoint? = nil) throws(SystemError) {
+        if case .fail(let errno) = failpoint?.hit() ?? .proceed { throw SystemError("fdatasync", path, code: errno) }
+        guard fdatasync(descriptor) == 0 else { throw SystemError("fdatasync", path, code: errno) }
+    }
+
+    /// Makes the data and all metadata durable. For a directory, the data is its entries.
+    package func sync() throws(SystemError) {
+        guard fsync(descriptor) == 0 else { throw SystemError("fsync", path) }
+    }
+
+    package func truncate(to size: Int) throws(SystemError) {
+        guard ftruncate(descriptor, size) == 0 else { throw SystemError("truncate", path, code: errno) }
+    }
+
+    /// Reserves the space now, so that a full disk is noticed here and not by a later write. The new part reads as zeros.
+    /// A file system that cannot reserve space gets a sparse file.
+    package func allocate(_ size: Int) throws(SystemError) {
+        let status = covey_allocate(descriptor, Int64(size))
+        if status == 0 { return }
+        guard status == EOPNOTSUPP || status == ENOSYS || status == EINVAL else { throw SystemError("fallocate", path, code: status) }
+        if try self.size() < size { try truncate(to: size) }
+    }
+
+    // MARK: Reading
+
+    /// Reads up to `bytesMax` bytes from the current position. Returns nil at the end of the file.
+    package func readChunk(bytesMax: Int) throws(SystemError) -> [UInt8]? {
+        var failure: Int32 = 0
+        let chunk = unsafe [UInt8](unsafeUninitializedCapacity: bytesMax) { buffer, count in
+            var result: Int
+            repeat { result = unsafe Glibc.read(descriptor, buffer.baseAddress, bytesMax) } while result < 0 && errno == EINTR
+            if result < 0 { failure = errno } else { count = result }
+        }
+        if failure != 0 { throw SystemError("read", path, code: failure) }
+        return chunk.isEmpty ? nil : chunk
+    }
+
+    /// Reads a whole regular file into a single allocation.
+    package func readAll() throws(SystemError) -> [UInt8] { try read(0..<size()) }
+
+    /// Reads exactly this range. Fails with `EIO` if the file ends before it does.
+    package func read(_ part: Range<Int>) throws(SystemError) -> [UInt8] {
+        var failure: Int32 = 0
+        let bytes = unsafe [UInt8](unsafeUninitializedCapacity: part.count) { buffer, count in
+            while count < part.count {
+                let got = unsafe pread(
+                    descriptor, buffer.baseAddress.unsafelyUnwrapped + count, part.count - count, part.lowerBound + count)
+                if got > 0 {
+                    count += got
+                } else if got == 0 {
+                    failure = EIO
+                    break
+                } else if errno != EINTR {
+                    failure = errno
+                    break
+                }
+            }
+        }
+        if failure != 0 { throw SystemError("read", path, code: failure) }
+        return bytes
+    }
+}
+
+/// Applies a failpoint to a write: the caller writes `range`, which may be shortened, and then throws `error` if there is one.
+package struct InjectedWrite {
+    package let range: Range<Int>
+    package let error: SystemError?
+
+    package init(_ failpoint: Failpoint?, _ range: Range<Int>, _ path: String) throws(SystemError) {
+        switch failpoint?.hit() ?? .proceed {
+        case .proceed:
+            self.range = range
+            error = nil
+        case .fail(let errno): throw SystemError("write", path, code: errno)
+        case .short(let count):
+            self.range = range.lowerBound..<min(range.upperBound, range.lowerBound + count)
+            error = SystemError("write", path, code: ENOSPC)
+        }
+    }
+}
