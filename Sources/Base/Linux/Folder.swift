@@ -1,18 +1,9 @@
-// Lists folders, and renames files durably.
+// Lists folders.
 
 import CLinux
 import Glibc
 
 package enum Folder {
-    /// Makes a rename in the folder of `path` durable.
-    package static func sync(of path: String) {
-        guard let slash = path.lastIndex(of: "/") else { return }
-        let descriptor = unsafe covey_open(String(path[..<slash]), O_RDONLY, 0)
-        guard descriptor >= 0 else { return }
-        fsync(descriptor)
-        close(descriptor)
-    }
-
     /// Sorted file names; empty when the folder does not exist.
     package static func names(in folder: String) -> [String] {
         guard let entries = unsafe opendir(folder) else { return [] }

@@ -83,7 +83,7 @@ package struct AuthorityShelf: Sendable {
             name: Rotation.successor(of: current.commonName), organizations: current.organizations, now: now, validitySeconds: seconds)
         try KeyFile.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
         try KeyFile.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
-        Folder.sync(of: path(".next", "crt"))
+        try PKIFile.syncParent(of: path(".next", "crt"))
         try look()
     }
 
@@ -104,7 +104,7 @@ package struct AuthorityShelf: Sendable {
         try KeyFile.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
         try KeyFile.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
         try KeyFile.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
-        Folder.sync(of: path(".former", "crt"))
+        try PKIFile.syncParent(of: path(".former", "crt"))
         try Self.finishRenames(folder, name)
         try look()
     }
@@ -137,6 +137,6 @@ package struct AuthorityShelf: Sendable {
 
     private static func move(_ from: String, _ to: String) throws(PKIError) {
         guard unsafe rename(from, to) == 0 else { throw .file(SystemError("rename", from)) }
-        Folder.sync(of: to)
+        try PKIFile.syncParent(of: to)
     }
 }

@@ -61,7 +61,7 @@ package struct EnrolmentTokens: Sendable {
             if errno == ENOENT { throw .used }
             throw .records("\(SystemError("rename", path))")
         }
-        Folder.sync(of: path)
+        do throws(SystemError) { try FileSystem.syncParent(of: path) } catch { throw .records("\(error)") }
     }
 
     /// Throws if the token cannot be redeemed now; otherwise returns the path of its record.

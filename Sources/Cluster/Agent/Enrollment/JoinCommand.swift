@@ -98,7 +98,7 @@ struct JoinCommand {
         for (from, to) in [(pendingKey, folders.key), (pendingHost, folders.hostFile)] {
             guard unsafe rename(from, to) == 0 else { throw SystemError("rename", from) }
         }
-        Folder.sync(of: folders.key)
+        try FileSystem.syncParent(of: folders.key)
         guard SystemBus.isPresent && folders.root.isEmpty else { return false }
         let bus = try SystemBus()
         try bus.enable("covey-agent.service")

@@ -74,8 +74,7 @@ struct ActivateProgram: HostStep {
         if !before.isEmpty { try host.pointLink(host.folders.previousProgram(order.cluster), to: before) }
         host.crashPoint("activate/kept")
         if order.slot.isEmpty {
-            unsafe unlink(link)
-            Folder.sync(of: link)
+            try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
         } else {
             try host.pointLink(link, to: target)
         }

@@ -32,8 +32,7 @@ struct LeadBackToProgram: OrderedStep, HostStep {
             return "rollback target is \(wanted.name)"
         }
         let given = former
-        unsafe unlink(link)
-        Folder.sync(of: link)
+        try host.perform { () throws(SystemError) in try FileSystem.removeDurably(link) }
         return "rollback target \(given) removed"
     }
 

@@ -45,7 +45,7 @@ struct TakeAuthority: HostStep {
             return Hexadecimal.encode(certificate.serial)
         }
         try host.check(unsafe rename(path + ".key.pending", path + ".key"), "rename", path + ".key.pending")
-        Folder.sync(of: path)
+        try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
         return "installed the intermediate \(order.role) CA, serial \(serial)"
     }
 }

@@ -58,7 +58,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
                 try host.perform { () throws(PKIError) in try KeyFile.write(before, to: file, mode: 0o644) }
             }
             try host.perform { () throws(PKIError) in try KeyFile.write(pem, to: file, mode: 0o644) }
-            Folder.sync(of: file)
+            try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: file) }
         }
         host.crashPoint("trust/switched")
         return names

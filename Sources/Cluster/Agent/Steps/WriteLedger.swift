@@ -95,7 +95,7 @@ struct WriteLedger: HostStep {
         unsafe unlink(host.folders.ledgerCopy(order.cluster))
         let aside = HostKeeper.freePath(host.now) { "\(path).void-\($0)" }
         try host.check(unsafe rename(path, aside), "rename", path)
-        Folder.sync(of: path)
+        try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: path) }
         return "archived as \(aside)"
     }
 

@@ -133,12 +133,12 @@ struct AuditLog {
                 done += written
             }
             guard fdatasync(descriptor) == 0 else { throw SystemError("sync", path) }
+            if length == 0 { try FileSystem.syncParent(of: path) }
         } catch {
             // The next record must not follow half of this one. If this fails, too, a restart finds the torn end.
             ftruncate(descriptor, length)
             throw error
         }
-        if length == 0 { Folder.sync(of: path) }
         length += line.count
     }
 
@@ -153,7 +153,7 @@ struct AuditLog {
         text.append(.init("until", .number(keptFrom)))
         try append(text, at: time)
         unsafe unlink(path(all[0]))
-        Folder.sync(of: path(all[0]))
+        try FileSystem.syncParent(of: path(all[0]))
     }
 
     /// Keeps secrets out of the texts of errors, and limits their length.

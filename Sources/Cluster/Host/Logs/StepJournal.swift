@@ -84,9 +84,9 @@ package struct StepJournal {
         let descriptor = unsafe covey_open(path, O_WRONLY | O_CREAT | O_APPEND, 0o600)
         guard descriptor >= 0 else { throw SystemError("open", path) }
         defer { close(descriptor) }
+        if count == 0 { try FileSystem.syncParent(of: path) }
         let written = unsafe line.withUnsafeBytes { unsafe write(descriptor, $0.baseAddress, $0.count) }
         guard written == line.count, fdatasync(descriptor) == 0 else { throw SystemError("write", path) }
-        if count == 0 { Folder.sync(of: path) }
         last = checksum
         count += 1
         note(record.step, record.phase.rawValue)

@@ -231,11 +231,11 @@ package struct SlotStore: Sendable {
         guard descriptor >= 0 else { throw SlotFailure("\(SystemError("open", program))") }
         defer { close(descriptor) }
         guard fsync(descriptor) == 0 else { throw SlotFailure("\(SystemError("fsync", program))") }
-        Folder.sync(of: program)
+        try write { () throws(SystemError) in try FileSystem.syncParent(of: program) }
         reach("slot/written")
         let name = "\(folder)/\(manifest.slot)"
         guard unsafe rename(place, name) == 0 else { throw SlotFailure("\(SystemError("rename", place))") }
-        Folder.sync(of: name)
+        try write { () throws(SystemError) in try FileSystem.syncParent(of: name) }
         reach("slot/placed")
         guard let slot = slot(manifest.slot) else { throw SlotFailure("\(name) cannot be read") }
         return slot
@@ -275,8 +275,8 @@ package struct SlotStore: Sendable {
         return unsafe stat(path, &status) == 0 ? UInt64(status.st_size) : 0
     }
 
-    private func write(_ body: () throws(PKIError) -> Void) throws(SlotFailure) {
-        do throws(PKIError) { try body() } catch { throw SlotFailure("\(error)") }
+    private func write<Failure: Error>(_ body: () throws(Failure) -> Void) throws(SlotFailure) {
+        do throws(Failure) { try body() } catch { throw SlotFailure("\(error)") }
     }
 }
 

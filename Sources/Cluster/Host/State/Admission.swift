@@ -33,7 +33,7 @@ package struct Admission: ClusterPart {
     /// Called when the ledger says that the cluster exists, and at each look, in case the agent was killed before it got here.
     package func open(_ ledger: Ledger?) {
         guard ledger?.state == .active, ledger?.isClosed == false, KeyFile.exists(folders.admission(cluster)) else { return }
-        unsafe unlink(folders.admission(cluster))
-        Folder.sync(of: folders.admission(cluster))
+        // If the file survives, the next call removes it.
+        try? FileSystem.removeDurably(folders.admission(cluster))
     }
 }

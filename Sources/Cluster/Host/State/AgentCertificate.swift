@@ -53,9 +53,10 @@ extension AgentFolders {
         else { return }
         // A renewal switches the key first, an enrolment the certificate.
         if let next = try? Certificate.load(nextCertificate).first, next.belongs(to: own) {
-            if unsafe rename(nextCertificate, certificate) == 0 { Folder.sync(of: certificate) }
+            // A failed sync is harmless in both cases: if a crash undoes the rename, the next start repeats it.
+            if unsafe rename(nextCertificate, certificate) == 0 { try? FileSystem.syncParent(of: certificate) }
         } else if let pending = try? PrivateKey.load(pendingKey), leaf.belongs(to: pending) {
-            if unsafe rename(pendingKey, key) == 0 { Folder.sync(of: key) }
+            if unsafe rename(pendingKey, key) == 0 { try? FileSystem.syncParent(of: key) }
         }
     }
 }
@@ -150,7 +151,7 @@ package struct AgentCertificate: HostPart {
         try keeper.check(unsafe rename(folders.nextKey, folders.key), "rename", folders.nextKey)
         keeper.crashPoint("identity/switching")
         try keeper.check(unsafe rename(folders.nextCertificate, folders.certificate), "rename", folders.nextCertificate)
-        Folder.sync(of: folders.key)
+        try keeper.perform { () throws(SystemError) in try FileSystem.syncParent(of: folders.key) }
         let serial = Hexadecimal.encode(chain[0].serial)
         if let failure = keeper.identityProof(folders, host, serial) {
             try perform { () throws(PKIError) in

@@ -163,6 +163,6 @@ extension HostKeeper {
 
     package func move(_ from: String, to: String) throws(GRPCStatus) {
         guard unsafe rename(from, to) == 0 else { throw GRPCStatus(.failedPrecondition, "\(host.name): \(SystemError("rename", from))") }
-        Folder.sync(of: to)
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: to) }
     }
 }

@@ -40,8 +40,7 @@ package struct ForeignUnit: ClusterPart {
             }
             // Nothing starts it at the next boot; that it may not start is seen to already.
             try perform { () throws(BackendError) in try backend.setStartsWithHost(cluster, false) }
-            unsafe unlink(units.record(cluster))
-            Folder.sync(of: units.record(cluster))
+            try perform { () throws(SystemError) in try FileSystem.removeDurably(units.record(cluster)) }
         } else if !isDown {
             throw GRPCStatus(
                 .failedPrecondition, "covey-server@\(cluster) is running on \(host.name); \(wanted ?? "") cannot run the same member")
@@ -55,7 +54,7 @@ package struct ForeignUnit: ClusterPart {
             try KeyFile.makeFolder(folders.records(cluster))
             try KeyFile.write(Array(wanted.utf8), to: units.record(cluster), mode: 0o600)
         }
-        Folder.sync(of: units.record(cluster))
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: units.record(cluster)) }
         try perform { () throws(BackendError) in try backend.watchHealth(cluster, true) }
     }
 
@@ -77,7 +76,7 @@ package struct ForeignUnit: ClusterPart {
             try perform { () throws(PKIError) in
                 try KeyFile.write(Array("\(status.st_uid) \(status.st_gid)".utf8), to: ownerRecord, mode: 0o600)
             }
-            Folder.sync(of: ownerRecord)
+            try perform { () throws(SystemError) in try FileSystem.syncParent(of: ownerRecord) }
         }
         for place in places {
             try DataPlaces.openWay(to: place, keeper)

@@ -139,7 +139,7 @@ package final class HostKeeper {
         unsafe unlink(temporary)
         try check(unsafe symlink(target, temporary), "link", temporary)
         try check(unsafe rename(temporary, link), "rename", temporary)
-        Folder.sync(of: link)
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: link) }
     }
 
     /// Checks the result of a system call.

@@ -273,7 +273,7 @@ package struct MemberCertificates: ClusterPart {
             try KeyFile.write(
                 Array(proof.json.text().utf8), to: folders.leafProof(order.cluster), mode: 0o600)
         }
-        Folder.sync(of: folders.leafProof(order.cluster))
+        try perform { () throws(SystemError) in try FileSystem.syncParent(of: folders.leafProof(order.cluster)) }
         try hosted.generations.enter(new, from: next)
         keeper.crashPoint("renewal/switched")
         return proof

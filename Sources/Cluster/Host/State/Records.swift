@@ -98,7 +98,7 @@ package struct Records: ClusterPart {
         try perform { () throws(PKIError) in
             try KeyFile.makeFolder(folders.records(cluster))
             try KeyFile.write(bytes, to: folders.operation(cluster), mode: 0o600)
-            Folder.sync(of: folders.operation(cluster))
+            try PKIFile.syncParent(of: folders.operation(cluster))
         }
     }
 

@@ -13,7 +13,7 @@ import Primitives
 extension Ledger {
     package func save(_ path: String) throws(PKIError) {
         try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
-        Folder.sync(of: path)
+        try PKIFile.syncParent(of: path)
     }
 
     /// The cluster has been proven to work.
@@ -40,7 +40,7 @@ package enum Identity {
             .init("cluster", .string(cluster)), .init("member", .string(member)), .init("token", .string(token)),
         ])
         try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
-        Folder.sync(of: path)
+        try PKIFile.syncParent(of: path)
     }
 
     package static func token(_ path: String) -> String? {

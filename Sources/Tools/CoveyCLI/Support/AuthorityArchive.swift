@@ -84,6 +84,6 @@ struct AuthorityArchive {
             throw .library(what: authority.certificate.subject, reason: "does not belong to cluster \(cluster)")
         }
         guard unsafe rename(place, folder.pki) == 0 else { throw .file(SystemError("rename", place)) }
-        Folder.sync(of: folder.pki)
+        try PKIFile.syncParent(of: folder.pki)
     }
 }
