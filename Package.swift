@@ -71,7 +71,7 @@ let package = Package(
         module("CLI", "Sources/Base/CLI", ["Primitives"]),
         module("Linux", "Sources/Base/Linux", ["CLinux", "CResolver", "Primitives"]),
         module("Telemetry", "Sources/Base/Telemetry", ["JSON", "Linux", "Primitives"]),
-        module("Crypto", "Sources/Base/Crypto", ["CCrypt", "CLinux", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
+        module("Crypto", "Sources/Base/Crypto", ["CCrypt", "COpenSSL", "Digest", "JSON", "Linux", "Primitives"]),
         module("Systemd", "Sources/Base/Systemd", ["CSystemd", "Linux", "Primitives"]),
         module("YAML", "Sources/Base/YAML", ["CYAML", "Primitives"]),
         module("Zlib", "Sources/Base/Zlib", ["CZlib", "Primitives"]),
@@ -91,7 +91,7 @@ let package = Package(
             "StateMachine", "Sources/Store/StateMachine", ["Compatibility", "Digest", "GRPC", "JSON", "MVCC", "Primitives", "Protobuf"]),
         module("Compatibility", "Sources/Store/Compatibility", []),
         module("Formats", "Sources/Store/Formats", ["Digest", "Primitives"]),
-        module("WAL", "Sources/Store/WAL", ["CLinux", "Formats", "Linux", "Primitives"]),
+        module("WAL", "Sources/Store/WAL", ["Formats", "Linux", "Primitives"]),
         module("LMDB", "Sources/Store/LMDB", ["CLMDB", "CLinux", "Digest", "Formats", "Linux", "MVCC", "Primitives"]),
 
         // Server
@@ -147,7 +147,7 @@ let package = Package(
             ]),
         module(
             "Certificates", "Sources/Cluster/Certificates",
-            ["CLI", "CLinux", "Crypto", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf"]),
+            ["CLI", "CLinux", "Crypto", "Digest", "Formats", "Inventory", "JSON", "Linux", "Planner", "Primitives", "Protobuf"]),
         module(
             "AgentAPI", "Sources/Cluster/AgentAPI",
             [
@@ -165,8 +165,8 @@ let package = Package(
             "Host", "Sources/Cluster/Host",
             [
                 "AgentAPI", "Backup", "BackupModel", "CLI", "CLinux", "Certificates", "Compatibility", "Console", "CoveyClient", "Crypto",
-                "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery", "Systemd",
-                "YAML",
+                "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf", "Recovery",
+                "Systemd", "YAML",
             ]),
         module(
             "Agent", "Sources/Cluster/Agent",
@@ -186,25 +186,25 @@ let package = Package(
         // Tools
         module(
             "EtcdToolSupport", "Sources/Tools/EtcdToolSupport",
-            ["CLI", "CLinux", "Compatibility", "Formats", "GRPC", "JSON", "Linux", "Primitives", "Protobuf", "Telemetry"]),
+            ["CLI", "Compatibility", "Formats", "GRPC", "JSON", "Linux", "Primitives", "Protobuf", "Telemetry"]),
         module(
             "Etcdctl", "Sources/Tools/Etcdctl",
             [
-                "CLI", "Compatibility", "CoveyClient", "EtcdToolSupport", "Etcdutl", "Formats", "GRPC", "HTTP1", "Inventory", "JSON",
-                "Linux", "MVCC", "Primitives", "Protobuf", "TLS",
+                "CLI", "Compatibility", "CoveyClient", "Digest", "EtcdToolSupport", "Etcdutl", "Formats", "GRPC", "HTTP1", "Inventory",
+                "JSON", "Linux", "MVCC", "Primitives", "Protobuf", "TLS",
             ]),
         module(
             "Etcdutl", "Sources/Tools/Etcdutl",
             [
-                "CLI", "CLinux", "Compatibility", "Crypto", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux", "MVCC", "Primitives",
-                "Protobuf", "Recovery", "StateMachine", "Telemetry", "WAL",
+                "CLI", "CLinux", "Compatibility", "Crypto", "Digest", "EtcdToolSupport", "Formats", "JSON", "LMDB", "Linux", "MVCC",
+                "Primitives", "Protobuf", "Recovery", "StateMachine", "Telemetry", "WAL",
             ]),
         module(
             "CoveyCLI", "Sources/Tools/CoveyCLI",
             [
                 "AgentAPI", "Backup", "BackupModel", "BackupTargets", "CLI", "CLinux", "Certificates", "Compatibility", "Console",
-                "CoveyClient", "Crypto", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives", "Protobuf",
-                "Recovery", "TLS", "Telemetry", "Transport",
+                "CoveyClient", "Crypto", "Digest", "Formats", "GRPC", "Inventory", "JSON", "Linux", "Operations", "Planner", "Primitives",
+                "Protobuf", "Recovery", "TLS", "Telemetry", "Transport",
             ]),
         module(
             "Proxies", "Sources/Tools/Proxies",
@@ -214,7 +214,10 @@ let package = Package(
             ]),
         tool(
             "covey", "Sources/Tools/covey",
-            ["Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives", "Proxies"]),
+            [
+                "Agent", "CLI", "Compatibility", "CoveyCLI", "Crypto", "Daemon", "Etcdctl", "Etcdutl", "Linux", "Operations", "Primitives",
+                "Proxies",
+            ]),
         tool("protogen", "Sources/Tools/protogen", ["Primitives"]),
 
         // Client
@@ -290,16 +293,16 @@ let package = Package(
         tests(
             "OperationsTests", "Tests/Unit/Operations",
             [
-                "Agent", "AgentAPI", "BackupModel", "CLI", "Certificates", "Console", "CoveyCLI", "Crypto", "Daemon", "Formats", "GRPC",
-                "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner", "Primitives",
-                "Protobuf", "Recovery", "Telemetry", "TestSupport", "Transport", "YAML", "covey",
+                "Agent", "AgentAPI", "BackupModel", "CLI", "Certificates", "Console", "CoveyCLI", "Crypto", "Daemon", "Digest", "Formats",
+                "GRPC", "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner",
+                "Primitives", "Protobuf", "Recovery", "Telemetry", "TestSupport", "Transport", "YAML", "covey",
             ], data: true),
         tests("ClusterTests", "Tests/Unit/Cluster", ["TestSupport", "covey", "covey-fuzz"]),
         tests(
             "BackupTests", "Tests/Unit/Backup",
             [
-                "Backup", "BackupModel", "BackupTargets", "Crypto", "Digest", "Formats", "MVCC", "Primitives", "Protobuf", "TestSupport",
-                "Zstandard",
+                "Backup", "BackupModel", "BackupTargets", "Crypto", "Digest", "Formats", "Linux", "MVCC", "Primitives", "Protobuf",
+                "TestSupport", "Zstandard",
             ]),
         tests("TelemetryTests", "Tests/Unit/Telemetry", ["JSON", "Linux", "Primitives", "Systemd", "Telemetry"]),
         tests("LintTests", "Tests/Unit/Lint", []),

@@ -21,12 +21,12 @@ struct BenchCertificates {
         do {
             let now = Int64(Clock.wall() / 1_000_000_000)
             let issuer = try CertificateAuthority.create(name: "covey-bench", now: now, validitySeconds: 86_400)
-            try KeyFile.write(issuer.certificate.pem, to: authority, mode: 0o600)
+            try FileSystem.write(issuer.certificate.pem, to: authority, mode: 0o600)
             for (name, file, keyFile) in [("server", certificate, key), ("client", clientCertificate, clientKey)] {
                 let secret = try PrivateKey.generate()
                 let profile = CertificateProfile(commonName: name, hosts: ["127.0.0.1"], now: now, validitySeconds: 86_400)
-                try KeyFile.write(issuer.issue(profile, for: secret).pem, to: file, mode: 0o600)
-                try KeyFile.write(secret.pem, to: keyFile, mode: 0o600)
+                try FileSystem.write(issuer.issue(profile, for: secret).pem, to: file, mode: 0o600)
+                try FileSystem.write(secret.pem, to: keyFile, mode: 0o600)
             }
         } catch { fail("cannot create certificates: \(error)") }
     }

@@ -1,6 +1,7 @@
 // Loads a server with h2load, which reads responses in small chunks and does not decode them. It therefore uses little CPU even for
 // responses of hundreds of kilobytes.
 
+import Linux
 import Primitives
 import TestSupport
 import WAL
@@ -22,9 +23,9 @@ struct H2Load {
         guard let h2load = RealTools.h2load else { fail("no h2load; `make deps` installs it") }
         let (body, log) = (folder + "/body", folder + "/calls")
         do {
-            try Disk.replace(body, with: framed(message))
+            try FileSystem.replace(body, with: framed(message))
             // h2load appends to an existing file.
-            try Disk.remove(log)
+            try FileSystem.remove(log)
         } catch { fail("\(error)") }
         let result = Subprocess.run(
             h2load,
@@ -48,7 +49,7 @@ struct H2Load {
     private func latencies(_ log: String) -> Latencies {
         var latencies = Latencies()
         let bytes: [UInt8]
-        do { bytes = try Disk.read(log) } catch { fail("\(error)") }
+        do { bytes = try FileSystem.read(log, bytesMax: .max) } catch { fail("\(error)") }
         for line in bytes.split(separator: 0x0a) {
             let columns = line.split(separator: 0x09)
             guard columns.count >= 3, let took = UInt64(String(decoding: columns[2], as: UTF8.self)) else {

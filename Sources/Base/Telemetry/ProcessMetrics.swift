@@ -61,9 +61,9 @@ package enum ProcessMetrics {
     }
 
     package static func openDescriptors() -> Int? {
-        let names = LogFolder.names(in: "/proc/self/fd")
-        // Subtract ".", "..", and the descriptor that reads the directory.
-        return names.isEmpty ? nil : names.count - 3
+        let names = FileSystem.namesIfReadable(in: "/proc/self/fd")
+        // One of the descriptors is the one that lists the directory.
+        return names.isEmpty ? nil : names.count - 1
     }
 
     private static func limit(_ resource: __rlimit_resource) -> Double? {

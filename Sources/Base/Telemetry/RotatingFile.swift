@@ -117,7 +117,7 @@ package final class RotatingFileSink: LogSink {
     /// The file and those it was before, the newest first.
     package static func files(of path: String) -> [String] {
         let (folder, prefix, suffix) = names(path)
-        let before = LogFolder.names(in: folder).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
+        let before = FileSystem.namesIfReadable(in: folder).filter { $0.hasPrefix(prefix) && $0.hasSuffix(suffix) }
         return [path] + before.sorted(by: >).map { folder + "/" + $0 }
     }
 
@@ -146,7 +146,7 @@ package final class RotatingFileSink: LogSink {
     private func removeOld(_ now: UInt64) {
         guard rotation.maxBackups > 0 || rotation.maxAgeDays > 0 else { return }
         let (folder, prefix, suffix) = Self.names(path)
-        let names = LogFolder.names(in: folder).filter {
+        let names = FileSystem.namesIfReadable(in: folder).filter {
             $0.hasPrefix(prefix) && ($0.hasSuffix(suffix) || $0.hasSuffix(suffix + ".gz"))
         }.sorted()
         var keep = names[...]
@@ -175,20 +175,5 @@ package final class RotatingFileSink: LogSink {
             var status: Int32 = 0
             return unsafe waitpid(process, &status, WNOHANG) != 0
         }
-    }
-}
-
-enum LogFolder {
-    static func names(in folder: String) -> [String] {
-        guard let stream = unsafe opendir(folder) else { return [] }
-        defer { unsafe closedir(stream) }
-        var names: [String] = []
-        while let entry = unsafe readdir(stream) {
-            unsafe names.append(
-                withUnsafePointer(to: &entry.pointee.d_name) { field in
-                    unsafe field.withMemoryRebound(to: CChar.self, capacity: 256) { unsafe String(cString: $0) }
-                })
-        }
-        return names
     }
 }

@@ -5,6 +5,7 @@ import Certificates
 import Crypto
 import Glibc
 import Inventory
+import Linux
 
 package struct FleetIdentity: Sendable {
     /// The owner that operations record.
@@ -30,7 +31,7 @@ package struct FleetIdentity: Sendable {
     /// operator`.
     package static func ofOperator(_ folder: StateFolder, _ inventory: Inventory) throws(PKIError) -> FleetIdentity {
         var authorities: FleetAuthorities?
-        if FleetAuthorities.areHere(folder) || !KeyFile.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt") {
+        if FleetAuthorities.areHere(folder) || !FileSystem.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt") {
             authorities = try FleetAuthorities(folder, inventory)
         } else {
             try OperatorGrant.check(folder, inventory)

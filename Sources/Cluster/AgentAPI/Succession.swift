@@ -24,7 +24,7 @@ package enum Succession {
         let signer = try JWTSigner(algorithm, .pair(PrivateKey.load(own.key)))
         return Ledger.Predecessor(
             token: token, notice: String(decoding: try signer.sign(payload: Array(payload.text().utf8)), as: UTF8.self),
-            certificate: String(decoding: try KeyFile.read(own.certificate).bytes, as: UTF8.self))
+            certificate: String(decoding: try PKIFile.read(own.certificate), as: UTF8.self))
     }
 
     /// The serial number of the operator who signed it; nil when nobody with that right did.

@@ -38,12 +38,12 @@ package struct AuthorityShelf: Sendable {
 
     private mutating func look() throws(PKIError) {
         func certificate(_ place: String) throws(PKIError) -> Certificate? {
-            KeyFile.exists(path(place, "crt")) ? try Self.certificate(path(place, "crt")) : nil
+            FileSystem.exists(path(place, "crt")) ? try Self.certificate(path(place, "crt")) : nil
         }
         current = try Self.certificate(path("", "crt"))
         next = try certificate(".next")
         former = try certificate(".former")
-        bridge = KeyFile.exists(path(".bridge", "crt")) ? try KeyFile.read(path(".bridge", "crt")).bytes : []
+        bridge = FileSystem.exists(path(".bridge", "crt")) ? try PKIFile.read(path(".bridge", "crt")) : []
     }
 
     private static func certificate(_ path: String) throws(PKIError) -> Certificate { try Certificate.load(path)[0] }
@@ -71,7 +71,7 @@ package struct AuthorityShelf: Sendable {
     /// The serial numbers of the operators' certificates that the former authority had issued when it was replaced.
     package var operatorsBefore: Set<String> {
         // A missing file means that there were none.
-        let bytes = (try? KeyFile.read(path(".former", "operators")).bytes) ?? []
+        let bytes = (try? FileSystem.read(path(".former", "operators"))) ?? []
         return Set(String(decoding: bytes, as: UTF8.self).split(separator: "\n").map(String.init))
     }
 
@@ -81,8 +81,8 @@ package struct AuthorityShelf: Sendable {
     package mutating func makeNext(now: Int64, seconds: Int64) throws(PKIError) {
         let made = try CertificateAuthority.create(
             name: Rotation.successor(of: current.commonName), organizations: current.organizations, now: now, validitySeconds: seconds)
-        try KeyFile.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
-        try KeyFile.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
+        try PKIFile.write(made.key.pem, to: path(".next", "key"), mode: 0o600)
+        try PKIFile.write(made.certificate.pem, to: path(".next", "crt"), mode: 0o644)
         try PKIFile.syncParent(of: path(".next", "crt"))
         try look()
     }
@@ -97,13 +97,13 @@ package struct AuthorityShelf: Sendable {
                 commonName: next.commonName, organizations: next.organizations, usages: [], isAuthority: true, now: now, validitySeconds: 0)
             profile.notAfter = min(current.notAfter, next.notAfter)
             let key = try PrivateKey.load(path(".next", "key"), mustBePrivate: true)
-            try KeyFile.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
+            try PKIFile.write(try old.issue(profile, for: key).pem, to: path(".bridge", "crt"), mode: 0o644)
         } else {
             unsafe unlink(path(".bridge", "crt"))
         }
-        try KeyFile.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
-        try KeyFile.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
-        try KeyFile.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
+        try PKIFile.write(Array(operators.joined(separator: "\n").utf8), to: path(".former", "operators"), mode: 0o600)
+        try PKIFile.write(old.key.pem, to: path(".former", "key"), mode: 0o600)
+        try PKIFile.write(old.certificate.pem, to: path(".former", "crt"), mode: 0o644)
         try PKIFile.syncParent(of: path(".former", "crt"))
         try Self.finishRenames(folder, name)
         try look()
@@ -113,9 +113,9 @@ package struct AuthorityShelf: Sendable {
     package mutating func retire() throws(PKIError) {
         guard let former else { return }
         let place = "\(folder)/retired"
-        try KeyFile.makeFolder(place)
+        try PKIFile.makeDirectories(place)
         let kept = "\(place)/\(name)-\(Hexadecimal.encode(former.serial).prefix(16))"
-        if KeyFile.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
+        if FileSystem.exists(path(".former", "key")) { try Self.move(path(".former", "key"), kept + ".key") }
         try Self.move(path(".former", "crt"), kept + ".crt")
         unsafe unlink(path(".former", "operators"))
         try look()
@@ -127,9 +127,9 @@ package struct AuthorityShelf: Sendable {
     /// before certificates. So if both exist, the move had begun.
     private static func finishRenames(_ folder: String, _ name: String) throws(PKIError) {
         let next = "\(folder)/\(name).next", current = "\(folder)/\(name)"
-        guard KeyFile.exists(next + ".crt") else { return }
-        if KeyFile.exists(next + ".key") {
-            guard KeyFile.exists(current + ".former.crt") else { return }
+        guard FileSystem.exists(next + ".crt") else { return }
+        if FileSystem.exists(next + ".key") {
+            guard FileSystem.exists(current + ".former.crt") else { return }
             try move(next + ".key", current + ".key")
         }
         try move(next + ".crt", current + ".crt")

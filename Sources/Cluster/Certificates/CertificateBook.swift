@@ -26,7 +26,7 @@ package struct CertificateBook: Sendable {
     /// The certificates that have not expired, each once, the oldest first.
     package func all(now: Int64) -> [AgentPB.IssuedCertificate] {
         // A missing book is empty.
-        guard let bytes = try? KeyFile.read(path).bytes else { return [] }
+        guard let bytes = try? FileSystem.read(path) else { return [] }
         var seen: Set<String> = []
         return bytes.split(separator: 0x0a).compactMap { line in
             // A crash may cut the last line short. It was never acknowledged, so it is skipped.
@@ -41,7 +41,7 @@ package struct CertificateBook: Sendable {
         guard !records.isEmpty else { return }
         var status = stat()
         if unsafe stat(path, &status) == 0, status.st_size > Self.bytesMax {
-            return try KeyFile.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
+            return try PKIFile.write(Self.lines(all(now: now) + records), to: path, mode: 0o600)
         }
         // The line break ends a line that a crash may have cut short.
         let text = Array("\n".utf8) + Self.lines(records)

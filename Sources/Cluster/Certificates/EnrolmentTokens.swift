@@ -48,8 +48,8 @@ package struct EnrolmentTokens: Sendable {
         let json = JSONValue.object([
             .init("host", .string(host)), .init("expires", .number(now + lifetimeSeconds)), .init("hash", .string(Self.hash(secret))),
         ])
-        try KeyFile.makeFolder(folder)
-        try KeyFile.write(Array(json.text().utf8), to: "\(folder)/\(id).json", mode: 0o600)
+        try PKIFile.makeDirectories(folder)
+        try PKIFile.write(Array(json.text().utf8), to: "\(folder)/\(id).json", mode: 0o600)
         return "\(id).\(secret)"
     }
 
@@ -70,9 +70,9 @@ package struct EnrolmentTokens: Sendable {
         let parts = token.split(separator: ".", omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2, Self.isHexadecimal(parts[0], 8), Self.isHexadecimal(parts[1], 32) else { throw .notValid }
         let path = "\(folder)/\(parts[0])"
-        let isUsed = !KeyFile.exists(path + ".json") && KeyFile.exists(path + ".used")
+        let isUsed = !FileSystem.exists(path + ".json") && FileSystem.exists(path + ".used")
         // Callers cannot tell a missing token from one that cannot be read.
-        guard let bytes = try? KeyFile.read(path + (isUsed ? ".used" : ".json")).bytes,
+        guard let bytes = try? FileSystem.read(path + (isUsed ? ".used" : ".json")),
             let json = try? JSONValue(parsing: bytes), let hash = json["hash"]?.string, let meant = json["host"]?.string,
             let expires = json["expires"]?.int64, ConstantTime.equal(Array(hash.utf8), Array(Self.hash(parts[1]).utf8))
         else { throw .notValid }
@@ -84,9 +84,9 @@ package struct EnrolmentTokens: Sendable {
 
     /// Deletes tokens that expired more than a day ago.
     package func removeOld(now: Int64) {
-        for name in Folder.names(in: folder) {
+        for name in FileSystem.namesIfReadable(in: folder) {
             // A token that cannot be read is of no use either.
-            let json = (try? KeyFile.read("\(folder)/\(name)").bytes).flatMap { try? JSONValue(parsing: $0) }
+            let json = (try? FileSystem.read("\(folder)/\(name)")).flatMap { try? JSONValue(parsing: $0) }
             if now - (json?["expires"]?.int64 ?? 0) > 86_400 { unsafe unlink("\(folder)/\(name)") }
         }
     }

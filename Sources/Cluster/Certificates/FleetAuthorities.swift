@@ -31,7 +31,7 @@ package struct FleetAuthorities {
     package static func operatorFolder(_ folder: StateFolder) -> String { folder.root + "/operator" }
 
     /// Whether this machine has the authorities' keys.
-    package static func areHere(_ folder: StateFolder) -> Bool { KeyFile.exists(folder.pki + "/agent-ca.key") }
+    package static func areHere(_ folder: StateFolder) -> Bool { FileSystem.exists(folder.pki + "/agent-ca.key") }
 
     /// For the first enrolment, which creates missing authorities. Anywhere else that would start a second cluster that takes
     /// itself for the first.
@@ -50,7 +50,7 @@ package struct FleetAuthorities {
         now = Int64(Clock.wall() / 1_000_000_000)
         if makesMissing {
             try folder.make()
-            try KeyFile.makeFolder(folder.pki)
+            try PKIFile.makeDirectories(folder.pki)
         }
         var made: [String] = []
         let note = makesMissing ? { (what: String) in made.append(what) } : nil
@@ -83,7 +83,7 @@ package struct FleetAuthorities {
     ) throws(PKIError) -> CertificateAuthority {
         let certificate = "\(folder.pki)/\(role)-ca.crt"
         let key = "\(folder.pki)/\(role)-ca.key"
-        if KeyFile.exists(certificate) || KeyFile.exists(key) {
+        if FileSystem.exists(certificate) || FileSystem.exists(key) {
             // What a crash left between two renames is finished first.
             do throws(PKIError) { if let held = HeldAuthority(rawValue: role) { _ = try AuthorityShelf(folder.pki, held) } } catch {
                 throw half(certificate, key) ?? error
@@ -106,15 +106,15 @@ package struct FleetAuthorities {
         }
         let authority = try CertificateAuthority.create(
             name: "\(inventory.name) \(role) CA", organizations: [inventory.name], now: now, validitySeconds: seconds)
-        try KeyFile.write(authority.key.pem, to: key, mode: 0o600)
-        try KeyFile.write(authority.certificate.pem, to: certificate, mode: 0o644)
+        try PKIFile.write(authority.key.pem, to: key, mode: 0o600)
+        try PKIFile.write(authority.certificate.pem, to: certificate, mode: 0o644)
         made("created the \(role) CA in \(folder.pki)")
         return authority
     }
 
     /// A folder that was copied or put back in part.
     private static func half(_ certificate: String, _ key: String) -> PKIError? {
-        [certificate, key].first { !KeyFile.exists($0) }.map {
+        [certificate, key].first { !FileSystem.exists($0) }.map {
             .library(
                 what: $0,
                 reason: "does not exist, but the CA's other file (key or certificate) does. Nothing was changed. Restore the file "
@@ -130,14 +130,14 @@ package struct FleetAuthorities {
             places.append((folder.client, "client", "root", clients, inventory.leafLifetime / Self.second))
         }
         for (place, file, name, authority, seconds) in places {
-            try KeyFile.makeFolder(place)
+            try PKIFile.makeDirectories(place)
             let trusted = bundle(file == "client" ? .client : .agent)
             // While an authority is being replaced, both are trusted.
-            if (try? KeyFile.read(place + "/ca.crt").bytes) != trusted { try KeyFile.write(trusted, to: place + "/ca.crt", mode: 0o644) }
+            if (try? FileSystem.read(place + "/ca.crt")) != trusted { try PKIFile.write(trusted, to: place + "/ca.crt", mode: 0o644) }
             let path = "\(place)/\(file).crt"
             // A certificate that cannot be read is replaced.
             if let there = try? Certificate.load(path).first, now - there.notBefore < seconds * 2 / 3,
-                KeyFile.exists("\(place)/\(file).key"),
+                FileSystem.exists("\(place)/\(file).key"),
                 CertificateChain.problem([there], trusted: [authority.certificate], usages: [.client], at: now) == nil
             {
                 continue
@@ -148,8 +148,8 @@ package struct FleetAuthorities {
             )
             let leaf = try authority.issue(profile, for: key)
             try note(leaf, file == "client" ? .client : .agent, OperatorGrant.owner("root"))
-            try KeyFile.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
-            try KeyFile.write(leaf.pem, to: path, mode: 0o644)
+            try PKIFile.write(key.pem, to: "\(place)/\(file).key", mode: 0o600)
+            try PKIFile.write(leaf.pem, to: path, mode: 0o644)
             events.append("issued the operator's \(file) certificate")
         }
     }

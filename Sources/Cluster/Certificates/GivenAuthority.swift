@@ -11,7 +11,7 @@ package struct GivenAuthority {
     /// Nil when the cluster has its own authority.
     package init?(_ settings: Inventory.Authority, now: Int64) throws(PKIError) {
         guard let files = settings.files else { return nil }
-        bundle = try KeyFile.read(files.certificate).bytes
+        bundle = try PKIFile.read(files.certificate)
         let certificate = try Certificate.chain(pem: bundle, source: files.certificate)[0]
         guard certificate.isAuthority else {
             throw .library(what: files.certificate, reason: "is not a CA certificate, so it cannot issue certificates")

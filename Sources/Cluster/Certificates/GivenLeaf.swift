@@ -9,6 +9,7 @@
 
 import Crypto
 import Inventory
+import Linux
 import Planner
 
 package struct GivenLeaf {
@@ -33,11 +34,11 @@ package struct GivenLeaf {
         let chain: [Certificate]
         let own: PrivateKey
         do throws(PKIError) {
-            (bundle, certificate) = (try KeyFile.read("\(folder)/\(kind.authority.bundle)").bytes, try KeyFile.read(path + ".crt").bytes)
+            (bundle, certificate) = (try PKIFile.read("\(folder)/\(kind.authority.bundle)"), try PKIFile.read(path + ".crt"))
             trusted = try Certificate.chain(pem: bundle, source: "\(folder)/\(kind.authority.bundle)")
             chain = try Certificate.chain(pem: certificate, source: path + ".crt")
             own = try PrivateKey.load(path + ".key", mustBePrivate: true)
-            key = try KeyFile.read(path + ".key").bytes
+            key = try PKIFile.read(path + ".key")
         } catch {
             var text = "\(error)"
             if case .file = error { text += "; \(setting) has mode external, so you must provide this file" }
@@ -53,14 +54,14 @@ package struct GivenLeaf {
     /// Whether these files differ from the ones in use.
     package func isOther(_ kind: LeafKind, than folder: String) -> Bool {
         // Files that cannot be read count as different.
-        (try? KeyFile.read("\(folder)/\(kind.rawValue).crt").bytes) != certificate
-            || (try? KeyFile.read("\(folder)/\(kind.authority.bundle)").bytes) != bundle
+        (try? FileSystem.read("\(folder)/\(kind.rawValue).crt")) != certificate
+            || (try? FileSystem.read("\(folder)/\(kind.authority.bundle)")) != bundle
     }
 
     package func write(_ kind: LeafKind, to folder: String) throws(PKIError) {
-        try KeyFile.write(bundle, to: "\(folder)/\(kind.authority.bundle)", mode: 0o644)
-        try KeyFile.write(key, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
-        try KeyFile.write(certificate, to: "\(folder)/\(kind.rawValue).crt", mode: 0o644)
+        try PKIFile.write(bundle, to: "\(folder)/\(kind.authority.bundle)", mode: 0o644)
+        try PKIFile.write(key, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+        try PKIFile.write(certificate, to: "\(folder)/\(kind.rawValue).crt", mode: 0o644)
     }
 }
 
@@ -74,10 +75,10 @@ package struct GivenClient {
         // Of an adopted cluster `covey adopt` has put them in place. When this is one of the hosts, the folder has what the host shows
         // its member.
         let isAdopted = inventory.hosts.contains { $0.unit != nil }
-        let isInPlace = isAdopted && KeyFile.exists(place + "/client.crt")
+        let isInPlace = isAdopted && FileSystem.exists(place + "/client.crt")
         let path = (isInPlace ? place : given) + "/client"
         let authority = isInPlace ? place + "/ca.crt" : "\(given)/\(AuthorityRole.client.bundle)"
-        bundle = try KeyFile.read(authority).bytes
+        bundle = try PKIFile.read(authority)
         let trusted = try Certificate.chain(pem: bundle, source: authority)
         let chain = try Certificate.load(path + ".crt")
         let key = try PrivateKey.load(path + ".key", mustBePrivate: true)
@@ -87,9 +88,9 @@ package struct GivenClient {
                 what: path + ".crt",
                 reason: "\(problem); spec.tls.clientCA has mode external, so obtain a new operator certificate from your CA")
         }
-        try KeyFile.makeFolder(place)
-        try KeyFile.write(bundle, to: place + "/ca.crt", mode: 0o644)
-        try KeyFile.write(try KeyFile.read(path + ".key").bytes, to: place + "/client.key", mode: 0o600)
-        try KeyFile.write(try KeyFile.read(path + ".crt").bytes, to: place + "/client.crt", mode: 0o644)
+        try PKIFile.makeDirectories(place)
+        try PKIFile.write(bundle, to: place + "/ca.crt", mode: 0o644)
+        try PKIFile.write(try PKIFile.read(path + ".key"), to: place + "/client.key", mode: 0o600)
+        try PKIFile.write(try PKIFile.read(path + ".crt"), to: place + "/client.crt", mode: 0o644)
     }
 }

@@ -118,8 +118,8 @@ package struct OperatorGrant: Equatable {
         var requests: [String] = []
         for place in places(folder) {
             let key = try PrivateKey.generate()
-            try KeyFile.makeFolder(place.folder)
-            try KeyFile.write(key.pem, to: "\(place.folder)/\(place.name).key.pending", mode: 0o600)
+            try PKIFile.makeDirectories(place.folder)
+            try PKIFile.write(key.pem, to: "\(place.folder)/\(place.name).key.pending", mode: 0o600)
             requests.append(String(decoding: try SigningRequest.create(key: key, commonName: commonName(name)).pem, as: UTF8.self))
         }
         return OperatorRequest(name: name, cluster: cluster, agent: requests[0], client: requests[1])
@@ -140,9 +140,9 @@ package struct OperatorGrant: Equatable {
         }
         for file in ready {
             let path = "\(file.place.folder)/\(file.place.name)"
-            try KeyFile.write(file.authority, to: file.place.folder + "/ca.crt", mode: 0o644)
-            try KeyFile.write(file.key.pem, to: path + ".key", mode: 0o600)
-            try KeyFile.write(file.leaf, to: path + ".crt", mode: 0o644)
+            try PKIFile.write(file.authority, to: file.place.folder + "/ca.crt", mode: 0o644)
+            try PKIFile.write(file.key.pem, to: path + ".key", mode: 0o600)
+            try PKIFile.write(file.leaf, to: path + ".crt", mode: 0o644)
         }
     }
 

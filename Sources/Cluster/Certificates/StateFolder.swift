@@ -26,10 +26,10 @@ package struct StateFolder: Sendable, Equatable {
 
     /// Also tells git to ignore the folder, because it contains keys.
     package func make() throws(PKIError) {
-        try KeyFile.makeFolder(root)
+        try PKIFile.makeDirectories(root)
         let ignored = root.split(separator: "/").dropLast().map { "/" + $0 }.joined() + "/.gitignore"
         // If only the cluster's own folder can be written, the owner of the others has taken care of this.
-        if !KeyFile.exists(ignored) { try? KeyFile.write(Array("*\n".utf8), to: ignored, mode: 0o644) }
+        if !FileSystem.exists(ignored) { try? FileSystem.write(Array("*\n".utf8), to: ignored, mode: 0o644) }
     }
 
     package var ledger: String { root + "/ledger.json" }
@@ -45,13 +45,13 @@ package struct StateFolder: Sendable, Equatable {
     package func identity(_ name: String) -> String { member(name) + "/identity.json" }
 
     /// Whether the member has data on disk.
-    package func hasData(_ name: String) -> Bool { KeyFile.exists(data(name) + "/member") }
+    package func hasData(_ name: String) -> Bool { FileSystem.exists(data(name) + "/member") }
 
     /// Moves a member's data and identity aside, and returns their new place.
     package func quarantine(_ name: String, stamp: String) throws(PKIError) -> String {
         let place = "\(root)/quarantine/\(stamp)-\(name)"
-        try KeyFile.makeFolder(place)
-        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where KeyFile.exists(from) {
+        try PKIFile.makeDirectories(place)
+        for (from, to) in [(data(name), "data"), (identity(name), "identity.json")] where FileSystem.exists(from) {
             guard unsafe rename(from, "\(place)/\(to)") == 0 else { throw .file(SystemError("rename", from)) }
         }
         return place

@@ -31,7 +31,7 @@ package struct PaceFile: Sendable {
     /// The points of the last hours, the oldest first. `now`: seconds since 1970.
     package func read(now: Int64) -> [ClusterPace] {
         // There is no file before the first point.
-        guard let bytes = try? KeyFile.read(path).bytes else { return [] }
+        guard let bytes = try? FileSystem.read(path) else { return [] }
         let since = now - Int64(Self.pointsShown) * Self.interval
         var points: [ClusterPace] = []
         for start in stride(from: 0, to: min(bytes.count, Int(Self.places) * ClusterPace.recordBytes), by: ClusterPace.recordBytes) {

@@ -4,6 +4,7 @@
 
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -55,7 +56,7 @@ final class SnapshotStore: SnapshotSink, @unchecked Sendable {
     /// An unfinished load removes its files when it is released; a finished one has left them to us.
     func remove() {
         load = nil
-        try? Disk.removeFolder(folder)
+        try? FileSystem.removeFlatDirectory(folder)
     }
 
     private func told(_ body: () throws -> Void) throws(PeerFailure) {

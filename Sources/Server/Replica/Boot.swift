@@ -22,7 +22,7 @@ package enum BootError: Error, CustomStringConvertible {
     case restore(RestoreError)
     case image(ImageLoadError)
     case document(SnapshotDocumentError)
-    case disk(DiskError)
+    case disk(SystemError)
     case refused(String)
     /// The data belongs to another member; the text says what to do.
     case foreign(String)
@@ -115,7 +115,7 @@ package struct BootDirectory {
         self.logOptions = logOptions
         directory = DataDirectory(root, wal: wal)
         do throws(DataDirectoryError) { lock = try directory.prepare() } catch { throw .directory(error) }
-        do throws(DiskError) { try StoreSwap.recover(directory.store) } catch { throw .disk(error) }
+        do throws(SystemError) { try StoreSwap.recover(directory.store) } catch { throw .disk(error) }
         isNew = !DiskLog.exists(directory.wal)
     }
 
@@ -194,7 +194,7 @@ package enum Boot {
         let snapshotIndexes: [LogIndex]
         let mailbox = loop.mailbox
         if boot.lock.doubtsCopies {
-            do throws(DiskError) {
+            do throws(SystemError) {
                 let kept = try directory.forgetCopies()
                 if let first = kept.first {
                     notes.append("\(kept.count) files could not be evicted from the page cache, for example \(first)")
@@ -230,7 +230,7 @@ package enum Boot {
         addSums(directory, &notes)
         let (store, state) = try openState(directory, snapshot, mark, openStore, makeState, &notes)
         if let objection = owner?.objection(recovered.identity, state.membership) { throw .foreign(objection) }
-        do throws(DiskError) { try directory.removeLeftovers() } catch { throw .disk(error) }
+        do throws(SystemError) { try directory.removeLeftovers() } catch { throw .disk(error) }
         if let cluster = state.membership.version, cluster.release > stateSettings.serverVersion.release {
             throw .refused("\(HaltReason.clusterVersionAboveOwn(cluster: cluster, own: stateSettings.serverVersion))")
         }
@@ -274,7 +274,7 @@ package enum Boot {
         guard directory.storeHasSums, LMDBStore.exists(directory.store), LMDBStore.lacksSums(directory.store) else { return }
         do {
             let new = directory.store + ".new"
-            try Disk.removeFolder(new)
+            try FileSystem.removeFlatDirectory(new)
             try StoreCopy.write(directory.store, to: new, sums: true)
             try StoreSwap.swap(new: new, current: directory.store)
             try StoreSwap.removeOld(directory.store)
@@ -290,7 +290,7 @@ package enum Boot {
     ) throws(BootError) -> (LMDBStore, StateMachine) {
         let image = directory.snap.imagePath(mark.index)
         func hasReceived() throws(BootError) -> Bool {
-            if Disk.exists(image) { return true }
+            if FileSystem.entryExists(image) { return true }
             guard let index = try receivedIndex(directory) else { return false }
             return index >= mark.index
         }
@@ -320,7 +320,7 @@ package enum Boot {
             throw .refused("\(directory.store) is missing; restore the member from a backup, or replace it")
         }
         var new = directory.receivedStore
-        if Disk.exists(image) {
+        if FileSystem.entryExists(image) {
             new = directory.store + ".new"
             notes.append("restoring the store from the received snapshot \(image)")
             do throws(ImageLoadError) {
@@ -329,7 +329,7 @@ package enum Boot {
         } else {
             notes.append("replacing the store with the one received in a snapshot")
         }
-        do throws(DiskError) {
+        do throws(SystemError) {
             try StoreSwap.swap(new: new, current: directory.store)
             try StoreSwap.removeOld(directory.store)
         } catch { throw .disk(error) }

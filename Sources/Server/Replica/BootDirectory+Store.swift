@@ -22,40 +22,40 @@ extension BootDirectory {
 
     /// Whether the store must be examined: the previous process recorded damage, or ran for less than a minute.
     package var isInDoubt: Bool {
-        Disk.exists(directory.store)
-            && (Disk.exists(directory.damageFile) || Disk.exists(directory.trialFile)
+        FileSystem.entryExists(directory.store)
+            && (FileSystem.entryExists(directory.damageFile) || FileSystem.entryExists(directory.trialFile)
                 || ProcessControl.variable(DamagedStore.variable) != nil)
     }
 
     /// The damage that the previous process recorded, if any.
     package var notedDamage: String? {
-        (try? Disk.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
+        (try? FileSystem.read(directory.damageFile)).map { String(decoding: $0.prefix { $0 != 0x0a }, as: UTF8.self) }
     }
 
     /// Creates a marker file, because from here on damage may crash the process before it can record the cause.
     package func beginTrial() throws(BootError) {
         // The file need not survive a loss of power, so it is not synced.
-        try onDisk { () throws(DiskError) in try NoteFile(directory.trialFile).write([[1]]) }
+        try onDisk { () throws(SystemError) in try NoteFile(directory.trialFile).write([[1]]) }
     }
 
-    package func endTrial() throws(BootError) { try onDisk { () throws(DiskError) in try Disk.remove(directory.trialFile) } }
+    package func endTrial() throws(BootError) { try onDisk { () throws(SystemError) in try FileSystem.remove(directory.trialFile) } }
 
     /// Records damage for the host's agent and for the next start, which retries the repair.
     package func note(damage: String) {
         // If it cannot be written, the journal has it.
-        try? Disk.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
+        try? FileSystem.replace(directory.damageFile, with: Bytes((damage + "\n").utf8))
     }
 
     package func endDoubt() throws(BootError) {
-        try onDisk { () throws(DiskError) in
-            try Disk.remove(directory.damageFile)
-            try Disk.remove(directory.trialFile)
+        try onDisk { () throws(SystemError) in
+            try FileSystem.remove(directory.damageFile)
+            try FileSystem.remove(directory.trialFile)
         }
     }
 
     package func examineStore(alive: () -> Void) throws(BootError) -> StoreFindings {
         // The kernel may still have in memory what never reached the disk.
-        try onDisk { () throws(DiskError) in if try directory.forgetCopies().isEmpty { lock.noteForgottenCopies() } }
+        try onDisk { () throws(SystemError) in if try directory.forgetCopies().isEmpty { lock.noteForgottenCopies() } }
         // Whatever the damage was, the next start rebuilds the index from the data.
         LMDBStore.removeSavedIndex(directory.store)
         return StoreExamination.run(directory.store, alive: alive)
@@ -103,14 +103,14 @@ extension BootDirectory {
             log.set(state)
             try log.sync()
         } catch { throw .log(error) }
-        try onDisk { () throws(DiskError) in
+        try onDisk { () throws(SystemError) in
             try StoreSwap.swap(new: folder, current: directory.store)
             try StoreSwap.removeOld(directory.store)
         }
         try endDoubt()
     }
 
-    private func onDisk(_ body: () throws(DiskError) -> Void) throws(BootError) {
-        do throws(DiskError) { try body() } catch { throw .disk(error) }
+    private func onDisk(_ body: () throws(SystemError) -> Void) throws(BootError) {
+        do throws(SystemError) { try body() } catch { throw .disk(error) }
     }
 }

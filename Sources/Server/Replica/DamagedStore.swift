@@ -41,7 +41,7 @@ package final class DamagedStore: Sendable {
             "the store is damaged; restarting to repair it from other members",
             ["path": .text(damage.path), "what": .text(damage.what)])
         // If the disk is full, the environment variable that `beginAnew` sets triggers the examination instead.
-        try? Disk.replace(noteFile, with: Bytes((damage.what + "\n").utf8))
+        try? FileSystem.replace(noteFile, with: Bytes((damage.what + "\n").utf8))
     }
 
     static let variable = "COVEY_STORE_IN_DOUBT"

@@ -78,7 +78,7 @@ final class Remembrance {
     private func note() -> Bool {
         guard let own, let promise = member.raft.promise, promise != noted else { return false }
         noted = promise
-        do throws(DiskError) {
+        do throws(SystemError) {
             try own.write([[member.identity.cluster.rawValue, member.identity.member.rawValue] + promise.numbers])
         } catch {
             guard !hasComplained else { return true }
@@ -115,15 +115,15 @@ final class Remembrance {
     // MARK: Fencing
 
     /// Persists a change of the fence. Called before any Raft message is sent, because a fenced member must stay fenced after a restart.
-    func keepSilence() throws(DiskError) {
+    func keepSilence() throws(SystemError) {
         let now = member.raft.silentAfter
         guard now != silentAfter else { return }
         silentAfter = now
         guard let now else {
-            try Disk.remove(member.directory.silenceFile)
+            try FileSystem.remove(member.directory.silenceFile)
             return member.journal(.info, .unfenced, [("term", "\(member.raft.term)")])
         }
-        try Disk.replace(member.directory.silenceFile, with: Array("\(now)\n".utf8))
+        try FileSystem.replace(member.directory.silenceFile, with: Array("\(now)\n".utf8))
         member.journal(
             .warn, .fenced,
             [
@@ -138,7 +138,7 @@ final class Remembrance {
 
     static func silence(_ directory: DataDirectory) -> Term? {
         // The file exists only after a loss.
-        guard let bytes = try? Disk.read(directory.silenceFile) else { return nil }
+        guard let bytes = try? FileSystem.read(directory.silenceFile) else { return nil }
         return Term(String(decoding: bytes.prefix { $0 != 0x0a }, as: UTF8.self)) ?? .max - 1
     }
 

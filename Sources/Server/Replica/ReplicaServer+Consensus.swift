@@ -28,7 +28,7 @@ extension ReplicaServer {
 
     private func perform(_ action: MemberCore.Action) {
         switch action {
-        case .noteSilence: do throws(DiskError) { try remembrance.keepSilence() } catch { halt("\(error)") }
+        case .noteSilence: do throws(SystemError) { try remembrance.keepSilence() } catch { halt("\(error)") }
         case .followLeader(let leader): leadershipChanged(leader)
         case .accept(let snapshot): accept(snapshot)
         case .write(let entries, let hardState): write(entries, hardState)

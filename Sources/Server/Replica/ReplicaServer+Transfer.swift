@@ -111,11 +111,11 @@ extension ReplicaServer {
             case .store: .store(folder: directory.receivedStore)
             }
         if kept != database {
-            do throws(DiskError) {
-                if case .store = kept { try Disk.removeFolder(kept.path) }
-                try Disk.rename(database.path, to: kept.path)
-                try Disk.syncDirectory(Disk.parent(of: kept.path))
-                if case .fail(let errno) = Failpoint.snapshotKept.hit() { throw DiskError("keep", kept.path, errno) }
+            do throws(SystemError) {
+                if case .store = kept { try FileSystem.removeFlatDirectory(kept.path) }
+                try FileSystem.rename(database.path, to: kept.path)
+                try FileSystem.syncDirectory(FileSystem.parent(of: kept.path))
+                if case .fail(let errno) = Failpoint.snapshotKept.hit() { throw SystemError("keep", kept.path, code: errno) }
             } catch { return halt("cannot keep a received snapshot: \(error)") }
         }
         // Entries that wait behind a long one may change the members. Raft must not learn of that after the newer list in this snapshot.
@@ -135,7 +135,7 @@ extension ReplicaServer {
     private func discard(_ database: ReceivedDatabase) {
         switch database {
         case .image(let path): _ = unsafe unlink(path)
-        case .store(let folder): try? Disk.removeFolder(folder)
+        case .store(let folder): try? FileSystem.removeFlatDirectory(folder)
         }
     }
 
@@ -153,7 +153,7 @@ extension ReplicaServer {
             try saveReceived(
                 SnapFile(data: snapshot.data, index: metadata.index, term: metadata.term, confState: conf))
         } catch { return halt("\(error)") }
-        if case .fail(let errno) = Failpoint.snapshotMarked.hit() { return halt("\(DiskError("use", database.path, errno))") }
+        if case .fail(let errno) = Failpoint.snapshotMarked.hit() { return halt("\(SystemError("use", database.path, code: errno))") }
         guard case .image(let path) = database else {
             // Deferred to the next loop iteration, because Raft is still processing this one.
             loop.schedule(after: 0) { [weak self] in
@@ -197,7 +197,7 @@ extension ReplicaServer {
         let waiting = core.batches.takeWaiters()
         for waiter in compactionWaiters { respond(waiter.reply, .failure(EtcdError.timeout)) }
         compactionWaiters = []
-        do throws(DiskError) { try StoreSwap.removeOld(directory.store) } catch {
+        do throws(SystemError) { try StoreSwap.removeOld(directory.store) } catch {
             report("cannot remove the replaced store", [("error", "\(error)")])
         }
         isInstalling = false
@@ -220,19 +220,19 @@ extension ReplicaServer {
 
 /// Replaces the current store with one that was built beside it. At every moment one of the two stores, or the image, is complete.
 enum StoreSwap {
-    static func swap(new: String, current: String) throws(DiskError) {
+    static func swap(new: String, current: String) throws(SystemError) {
         try removeOld(current)
-        if Disk.exists(current) { try Disk.rename(current, to: current + ".old") }
-        try Disk.rename(new, to: current, .snapshotSwap)
-        try Disk.syncDirectory(Disk.parent(of: current))
+        if FileSystem.entryExists(current) { try FileSystem.rename(current, to: current + ".old") }
+        try FileSystem.rename(new, to: current, .snapshotSwap)
+        try FileSystem.syncDirectory(FileSystem.parent(of: current))
     }
 
     /// Restores the old store after a crash between the two renames. The caller then checks for a pending replacement.
-    static func recover(_ current: String) throws(DiskError) {
-        guard !Disk.exists(current), Disk.exists(current + ".old") else { return }
-        try Disk.rename(current + ".old", to: current)
-        try Disk.syncDirectory(Disk.parent(of: current))
+    static func recover(_ current: String) throws(SystemError) {
+        guard !FileSystem.entryExists(current), FileSystem.entryExists(current + ".old") else { return }
+        try FileSystem.rename(current + ".old", to: current)
+        try FileSystem.syncDirectory(FileSystem.parent(of: current))
     }
 
-    static func removeOld(_ current: String) throws(DiskError) { try Disk.removeFolder(current + ".old") }
+    static func removeOld(_ current: String) throws(SystemError) { try FileSystem.removeFlatDirectory(current + ".old") }
 }

@@ -15,7 +15,7 @@ import Primitives
 import struct Synchronization.Atomic
 
 package enum DataDirectoryError: Error, Equatable, Sendable, CustomStringConvertible {
-    case disk(DiskError)
+    case disk(SystemError)
     case inUse(String)
     case writtenByEtcd(String)
     /// `by`: the version of Covey that raised the format.
@@ -81,51 +81,51 @@ package struct DataDirectory: Sendable {
     package var trialFile: String { member + "/unproven" }
 
     /// True when a member has used this directory before.
-    package var isUsed: Bool { Disk.exists(wal) || Disk.exists(store) || Disk.exists(snap.path + "/db") }
+    package var isUsed: Bool { FileSystem.entryExists(wal) || FileSystem.entryExists(store) || FileSystem.entryExists(snap.path + "/db") }
 
     /// Creates missing directories with access for this user only, takes the lock, and checks the format. Keep the returned lock.
     package func prepare() throws(DataDirectoryError) -> DirectoryLock {
-        try onDisk { () throws(DiskError) in
+        try onDisk { () throws(SystemError) in
             try makeParents(of: root)
-            try Disk.makeDirectory(root)
-            try Disk.makeDirectory(member)
+            try FileSystem.makeDirectory(root)
+            try FileSystem.makeDirectory(member)
         }
         let lock = try DirectoryLock(lockFile)
         try checkFormat()
-        try onDisk { () throws(DiskError) in
-            try Disk.makeDirectory(snap.path)
-            try Disk.syncDirectory(member)
-            try Disk.syncDirectory(root)
+        try onDisk { () throws(SystemError) in
+            try FileSystem.makeDirectory(snap.path)
+            try FileSystem.syncDirectory(member)
+            try FileSystem.syncDirectory(root)
         }
         return lock
     }
 
     /// Marks the directory as ours, with its format. The mark is durable when this returns.
-    package func claim() throws(DiskError) {
-        try Disk.replace(formatFile, with: Array("{\"format\":\(DataDirectory.usualFormat)}\n".utf8))
+    package func claim() throws(SystemError) {
+        try FileSystem.replace(formatFile, with: Array("{\"format\":\(DataDirectory.usualFormat)}\n".utf8))
     }
 
     /// Removes what received snapshots left behind in a crash. Must only be called when the store has everything that the log
     /// refers to.
-    package func removeLeftovers() throws(DiskError) {
-        for name in try Disk.names(in: snap.path) where name.hasPrefix("tmp") || name.hasSuffix(".snap.db") {
-            try Disk.remove(snap.path + "/" + name)
+    package func removeLeftovers() throws(SystemError) {
+        for name in try FileSystem.names(in: snap.path) where name.hasPrefix("tmp") || name.hasSuffix(".snap.db") {
+            try FileSystem.remove(snap.path + "/" + name)
         }
-        for name in try Disk.names(in: member) where name.hasPrefix("store.incoming-") || name == "store.received" {
-            try Disk.removeFolder(member + "/" + name)
+        for name in try FileSystem.names(in: member) where name.hasPrefix("store.incoming-") || name == "store.received" {
+            try FileSystem.removeFlatDirectory(member + "/" + name)
         }
     }
 
     /// Evicts the files from the page cache after an unclean shutdown, so that they are read from the disk itself (adr/0010). Returns the
     /// files that could not be evicted; none on an in-memory file system.
-    package func forgetCopies() throws(DiskError) -> [String] {
+    package func forgetCopies() throws(SystemError) -> [String] {
         var kept: [String] = []
-        for folder in [wal, snap.path, store, receivedStore] where Disk.isDirectory(folder) {
-            for name in try Disk.names(in: folder) where !Disk.isDirectory(folder + "/" + name) {
+        for folder in [wal, snap.path, store, receivedStore] where FileSystem.isDirectory(folder) {
+            for name in try FileSystem.names(in: folder) where !FileSystem.isDirectory(folder + "/" + name) {
                 let path = folder + "/" + name
                 do throws(SystemError) {
                     if try PageCache.forget(path) > 0 { kept.append(path) }
-                } catch { throw DiskError(error.call, path, error.code) }
+                } catch { throw SystemError(error.call, path, code: error.code) }
             }
         }
         return kept
@@ -143,9 +143,9 @@ package struct DataDirectory: Sendable {
     // MARK: The format
 
     private func checkFormat() throws(DataDirectoryError) {
-        guard Disk.exists(formatFile) else {
-            if Disk.exists(snap.path + "/db") { throw .writtenByEtcd(root) }
-            return try onDisk { () throws(DiskError) in try claim() }
+        guard FileSystem.entryExists(formatFile) else {
+            if FileSystem.entryExists(snap.path + "/db") { throw .writtenByEtcd(root) }
+            return try onDisk { () throws(SystemError) in try claim() }
         }
         let (found, program) = try readFormat()
         guard found <= newest else { throw .newerFormat(formatFile, found: found, known: newest, by: program) }
@@ -167,11 +167,11 @@ package struct DataDirectory: Sendable {
 
     private func writeFormat(_ format: Int, by program: String) throws(DataDirectoryError) {
         let by = program.isEmpty ? "" : ",\"program\":\"\(program)\""
-        try onDisk { () throws(DiskError) in try Disk.replace(formatFile, with: Array("{\"format\":\(format)\(by)}\n".utf8)) }
+        try onDisk { () throws(SystemError) in try FileSystem.replace(formatFile, with: Array("{\"format\":\(format)\(by)}\n".utf8)) }
     }
 
     private func readFormat() throws(DataDirectoryError) -> (format: Int, program: String) {
-        let text = String(decoding: try onDisk { () throws(DiskError) in try Disk.read(formatFile) }, as: UTF8.self)
+        let text = String(decoding: try onDisk { () throws(SystemError) in try FileSystem.read(formatFile) }, as: UTF8.self)
         func value(_ name: String) -> Substring? {
             let parts = text.split(separator: "\"\(name)\":", maxSplits: 1, omittingEmptySubsequences: false)
             return parts.count == 2 ? parts[1].drop { $0 == " " || $0 == "\"" }.prefix { !" ,}\"\n".contains($0) } : nil
@@ -180,15 +180,15 @@ package struct DataDirectory: Sendable {
         return (format, value("program").map(String.init) ?? "")
     }
 
-    private func onDisk<Result>(_ body: () throws(DiskError) -> Result) throws(DataDirectoryError) -> Result {
+    private func onDisk<Result>(_ body: () throws(SystemError) -> Result) throws(DataDirectoryError) -> Result {
         do { return try body() } catch { throw .disk(error) }
     }
 
-    private func makeParents(of path: String) throws(DiskError) {
-        let parent = Disk.parent(of: path)
-        guard parent != path, parent != ".", !Disk.exists(parent) else { return }
+    private func makeParents(of path: String) throws(SystemError) {
+        let parent = FileSystem.parent(of: path)
+        guard parent != path, parent != ".", !FileSystem.entryExists(parent) else { return }
         try makeParents(of: parent)
-        try Disk.makeDirectory(parent)
+        try FileSystem.makeDirectory(parent)
     }
 }
 
@@ -208,12 +208,12 @@ package final class DirectoryLock: Sendable {
 
     package init(_ path: String) throws(DataDirectoryError) {
         descriptor = unsafe open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        guard descriptor >= 0 else { throw .disk(DiskError("open", path, errno)) }
+        guard descriptor >= 0 else { throw .disk(SystemError("open", path, code: errno)) }
         guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
             let code = errno
             close(descriptor)
             if code == EWOULDBLOCK { throw .inUse(path) }
-            throw .disk(DiskError("flock", path, code))
+            throw .disk(SystemError("flock", path, code: code))
         }
         var text = [UInt8](repeating: 0, count: 256)
         let count = unsafe pread(descriptor, &text, text.count, 0)
@@ -221,7 +221,7 @@ package final class DirectoryLock: Sendable {
         guard count == 0 || ftruncate(descriptor, 0) == 0 else {
             let code = errno
             close(descriptor)
-            throw .disk(DiskError("truncate", path, code))
+            throw .disk(SystemError("truncate", path, code: code))
         }
     }
 

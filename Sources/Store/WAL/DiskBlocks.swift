@@ -15,9 +15,9 @@ import Primitives
     private let memory: UnsafeMutableRawBufferPointer
 
     /// The blocks contain zeros. Unused ones take up no memory.
-    init(count: Int) throws(DiskError) {
+    init(count: Int) throws(SystemError) {
         let mapped = unsafe mmap(nil, count, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)
-        guard let start = unsafe mapped, unsafe start != MAP_FAILED else { throw DiskError("mmap", "buffer of the log", errno) }
+        guard let start = unsafe mapped, unsafe start != MAP_FAILED else { throw SystemError("mmap", "buffer of the log", code: errno) }
         unsafe memory = UnsafeMutableRawBufferPointer(start: start, count: count)
     }
 

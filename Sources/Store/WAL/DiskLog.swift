@@ -80,15 +80,15 @@ package final class DiskLog {
     package static func create(_ directory: String, firstSegment: Bytes, _ options: LogOptions = LogOptions())
         throws(LogError)
     {
-        if Disk.exists(directory) {
-            let names = try disk { () throws(DiskError) in try Disk.names(in: directory) }
+        if FileSystem.entryExists(directory) {
+            let names = try disk { () throws(SystemError) in try FileSystem.names(in: directory) }
             guard names.isEmpty else { throw .exists(directory) }
         }
-        try disk { () throws(DiskError) in
+        try disk { () throws(SystemError) in
             // The log is built under another name and then renamed, so that a crash leaves no half of a log.
             let building = directory + ".tmp"
-            if try !Disk.makeDirectory(building) {
-                for name in try Disk.names(in: building) { try Disk.remove(building + "/" + name) }
+            if try !FileSystem.makeDirectory(building) {
+                for name in try FileSystem.names(in: building) { try FileSystem.remove(building + "/" + name) }
             }
             let name = SegmentName(sequence: 0, firstIndex: 0)
             do {
@@ -98,15 +98,15 @@ package final class DiskLog {
                 try segment.append(firstSegment, firstSegment.indices, .logWrite)
                 try segment.sync(.logSync)
             }
-            try Disk.syncDirectory(building)
-            if unsafe rmdir(directory) != 0, errno != ENOENT { throw DiskError("rmdir", directory, errno) }
-            try Disk.rename(building, to: directory)
-            try Disk.syncDirectory(Disk.parent(of: directory))
+            try FileSystem.syncDirectory(building)
+            if unsafe rmdir(directory) != 0, errno != ENOENT { throw SystemError("rmdir", directory, code: errno) }
+            try FileSystem.rename(building, to: directory)
+            try FileSystem.syncDirectory(FileSystem.parent(of: directory))
         }
     }
 
     /// Creates the file of the first segment and allocates its space.
-    private static func prepare(_ path: String, _ options: LogOptions) throws(DiskError) {
+    private static func prepare(_ path: String, _ options: LogOptions) throws(SystemError) {
         var file = try DiskFile(opening: path, O_RDWR | O_CREAT | O_EXCL)
         let bytes = DiskBlocks.roundedUp(options.segmentBytes)
         try file.allocate(bytes)
@@ -141,7 +141,7 @@ package final class DiskLog {
         if replay.end == .torn { repair = try LogSegments.repair(path, keep: replay.validEnd) }
 
         let next = NextSegment(directory, options)
-        let writer = try disk { () throws(DiskError) in
+        let writer = try disk { () throws(SystemError) in
             // This comes first, because a full disk needs the space now.
             try next.removeLeftovers()
             let file = try DiskFile(opening: path, O_RDWR)
@@ -396,7 +396,7 @@ private final class Shared: Sendable {
         if !chunks.isEmpty { write(chunks) }
         for task in tasks {
             // If a segment cannot be removed, it only costs space, and it is removed after a restart.
-            if case .remove(let paths) = task { for path in paths { try? Disk.remove(path) } }
+            if case .remove(let paths) = task { for path in paths { try? FileSystem.remove(path) } }
             if case .reserveNext = task { next.reserve() }
         }
     }

@@ -1,10 +1,11 @@
 // Why a log cannot be opened, or accepts no more writes.
 
 import Formats
+import Linux
 
 package enum LogError: Error, Equatable, Sendable, CustomStringConvertible {
     /// The disk failed. Anything that was not acknowledged before will never become durable through this log.
-    case disk(DiskError)
+    case disk(SystemError)
     /// The files no longer contain what was written.
     case damage(LogDamage)
     case exists(String)
@@ -23,7 +24,7 @@ package enum LogError: Error, Equatable, Sendable, CustomStringConvertible {
 }
 
 /// Runs file calls and gives their errors the log's type.
-func disk<Result: ~Copyable>(_ body: () throws(DiskError) -> Result) throws(LogError) -> Result {
+func disk<Result: ~Copyable>(_ body: () throws(SystemError) -> Result) throws(LogError) -> Result {
     do { return try body() } catch { throw .disk(error) }
 }
 

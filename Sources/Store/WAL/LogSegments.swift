@@ -32,7 +32,7 @@ package struct TailRepair: Equatable, Sendable, CustomStringConvertible {
 enum LogSegments {
     /// All segments, oldest first.
     static func list(_ directory: String) throws(LogError) -> [SegmentName] {
-        let names = try disk { () throws(DiskError) in try Disk.names(in: directory) }
+        let names = try disk { () throws(SystemError) in try FileSystem.names(in: directory) }
         return names.compactMap { SegmentName($0) }.sorted()
     }
 
@@ -57,11 +57,11 @@ enum LogSegments {
         var replay = WALReplay(from: snapshot)
         for name in names {
             let path = directory + "/" + name.description
-            let file = try disk { () throws(DiskError) in try DiskFile(opening: path, O_RDONLY) }
-            let count = try disk { () throws(DiskError) in try file.size() }
+            let file = try disk { () throws(SystemError) in try DiskFile(opening: path, O_RDONLY) }
+            let count = try disk { () throws(SystemError) in try file.size() }
             replay.begin(path, count: count, isLast: name == names.last)
             while let wanted = try reading({ () throws(LogDamage) in try replay.advance() }) {
-                replay.supply(try disk { () throws(DiskError) in try file.read(wanted) })
+                replay.supply(try disk { () throws(SystemError) in try file.read(wanted) })
             }
         }
         do { try replay.finish() } catch { throw .damage(error) }
@@ -71,9 +71,9 @@ enum LogSegments {
     /// Cuts an incomplete write off the last segment, after copying the file.
     static func repair(_ path: String, keep: Int) throws(LogError) -> TailRepair {
         let copy = path + ".broken"
-        try disk { () throws(DiskError) in
-            let bytes = try Disk.read(path)
-            try Disk.replace(copy, with: bytes, .logRepair)
+        try disk { () throws(SystemError) in
+            let bytes = try FileSystem.read(path, bytesMax: .max)
+            try FileSystem.replace(copy, with: bytes, .logRepair)
             let file = try DiskFile(opening: path, O_RDWR)
             try file.truncate(to: keep)
             try file.syncData()

@@ -35,7 +35,7 @@ struct LogWriter: ~Copyable {
     /// When the first write began that has not been synced yet.
     private var unsyncedSince: UInt64?
 
-    init(_ directory: String, _ options: LogOptions, _ next: NextSegment, file: consuming SegmentFile) throws(DiskError) {
+    init(_ directory: String, _ options: LogOptions, _ next: NextSegment, file: consuming SegmentFile) throws(SystemError) {
         self.directory = directory
         self.options = options
         self.next = next
@@ -47,7 +47,7 @@ struct LogWriter: ~Copyable {
 
     /// Writes a chunk and syncs it.
     mutating func write(_ chunk: borrowing LogChunk) throws(LogError) {
-        try stickily { writer throws(DiskError) in
+        try stickily { writer throws(SystemError) in
             if let name = chunk.opens {
                 try writer.cut(to: name, chunk.bytes)
             } else {
@@ -60,7 +60,7 @@ struct LogWriter: ~Copyable {
     /// Writes several waiting chunks and syncs them once.
     mutating func write(_ chunks: [LogChunk]) throws(LogError) {
         if chunks.count == 1 { return try write(chunks[0]) }
-        try stickily { writer throws(DiskError) in
+        try stickily { writer throws(SystemError) in
             var unsynced = false
             for chunk in chunks {
                 if let name = chunk.opens {
@@ -77,7 +77,7 @@ struct LogWriter: ~Copyable {
         }
     }
 
-    private mutating func append(_ bytes: Bytes, from start: Int) throws(DiskError) {
+    private mutating func append(_ bytes: Bytes, from start: Int) throws(SystemError) {
         let acknowledged = file.position
         let began = Clock.monotonic()
         unsyncedSince = unsyncedSince ?? began
@@ -88,23 +88,23 @@ struct LogWriter: ~Copyable {
             throw error
         }
         observer?.write(Clock.monotonic() - began)
-        if case .fail(let errno) = Failpoint.logWritten.hit() { throw DiskError("write", file.path, errno) }
+        if case .fail(let errno) = Failpoint.logWritten.hit() { throw SystemError("write", file.path, code: errno) }
     }
 
-    private mutating func sync() throws(DiskError) {
+    private mutating func sync() throws(SystemError) {
         var began = Clock.monotonic()
         // Without the page cache, the write itself waits for the disk, so its time is counted as part of the sync.
         if file.bypassesCache, let unsyncedSince { began = unsyncedSince }
         unsyncedSince = nil
         try file.sync(.logSync)
         observer?.sync(Clock.monotonic() - began)
-        if case .fail(let errno) = Failpoint.logSynced.hit() { throw DiskError("fdatasync", file.path, errno) }
+        if case .fail(let errno) = Failpoint.logSynced.hit() { throw SystemError("fdatasync", file.path, code: errno) }
     }
 
     /// Opens the next segment with `bytes` as its first content. The file gets its name only when this is on the disk, so every
     /// named segment has a complete head.
-    private mutating func cut(to name: SegmentName, _ bytes: Bytes) throws(DiskError) {
-        if case .fail(let errno) = Failpoint.logCut.hit() { throw DiskError("cut", file.path, errno) }
+    private mutating func cut(to name: SegmentName, _ bytes: Bytes) throws(SystemError) {
+        if case .fail(let errno) = Failpoint.logCut.hit() { throw SystemError("cut", file.path, code: errno) }
         let path = directory + "/" + name.description
         var segment = try SegmentFile(next.take(), at: 0, bypassingCache: options.bypassesCache)
         let began = Clock.monotonic()
@@ -114,16 +114,16 @@ struct LogWriter: ~Copyable {
         observer?.write(written - began)
         observer?.sync(Clock.monotonic() - (segment.bypassesCache ? began : written))
         try file.cut(to: file.position)
-        try Disk.rename(segment.path, to: path, .logCutRename)
-        try folder.syncNames()
-        if case .fail(let errno) = Failpoint.logCutRenamed.hit() { throw DiskError("cut", path, errno) }
+        try FileSystem.rename(segment.path, to: path, .logCutRename)
+        try folder.sync()
+        if case .fail(let errno) = Failpoint.logCutRenamed.hit() { throw SystemError("cut", path, code: errno) }
         segment.wasRenamed(to: path)
         file = segment
         next.open()
     }
 
     private mutating func stickily(
-        _ body: (inout LogWriter) throws(DiskError) -> Void
+        _ body: (inout LogWriter) throws(SystemError) -> Void
     ) throws(LogError) {
         if let failure { throw failure }
         do { try body(&self) } catch {

@@ -38,15 +38,15 @@ final class NextSegment: Sendable {
         bypassesCache = options.bypassesCache
     }
 
-    func removeLeftovers() throws(DiskError) {
-        for name in try Disk.names(in: directory) where name.hasSuffix(".tmp") {
-            try Disk.remove(directory + "/" + name)
+    func removeLeftovers() throws(SystemError) {
+        for name in try FileSystem.names(in: directory) where name.hasSuffix(".tmp") {
+            try FileSystem.remove(directory + "/" + name)
         }
     }
 
     /// Returns the prepared file, which is empty but already has the size of a segment.
-    func take() throws(DiskError) -> DiskFile {
-        try state.withLock { state throws(DiskError) in
+    func take() throws(SystemError) -> DiskFile {
+        try state.withLock { state throws(SystemError) in
             try open(&state)
             try takeSpace(&state)
             state.hasSpace = false
@@ -65,7 +65,7 @@ final class NextSegment: Sendable {
     func reserve() {
         state.withLock { state in
             guard !state.hasSpace else { return }
-            do throws(DiskError) {
+            do throws(SystemError) {
                 try open(&state)
                 try takeSpace(&state)
                 state.wantsZeros = true
@@ -77,15 +77,15 @@ final class NextSegment: Sendable {
     func fillPiece() -> Bool {
         state.withLock { state in
             guard state.wantsZeros else { return false }
-            do throws(DiskError) { try fill(&state) } catch { state.wantsZeros = false }
+            do throws(SystemError) { try fill(&state) } catch { state.wantsZeros = false }
             return state.wantsZeros
         }
     }
 
-    private func open(_ state: inout State) throws(DiskError) {
+    private func open(_ state: inout State) throws(SystemError) {
         guard state.file == nil else { return }
         let path = directory + "/\(state.count % 2).tmp"
-        try Disk.remove(path)
+        try FileSystem.remove(path)
         var file = try DiskFile(opening: path, O_RDWR | O_CREAT | O_EXCL)
         if bypassesCache { file.bypassCache() }
         state.file = consume file
@@ -93,14 +93,14 @@ final class NextSegment: Sendable {
         state.count += 1
     }
 
-    private func takeSpace(_ state: inout State) throws(DiskError) {
+    private func takeSpace(_ state: inout State) throws(SystemError) {
         guard !state.hasSpace else { return }
-        if case .fail(let errno) = Failpoint.logSpare.hit() { throw DiskError("fallocate", directory, errno) }
+        if case .fail(let errno) = Failpoint.logSpare.hit() { throw SystemError("fallocate", directory, code: errno) }
         try state.file?.allocate(segmentBytes)
         state.hasSpace = true
     }
 
-    private func fill(_ state: inout State) throws(DiskError) {
+    private func fill(_ state: inout State) throws(SystemError) {
         let count = min(NextSegment.pieceBytes, segmentBytes - state.filledBytes)
         try state.file?.fillWithZeros(state.filledBytes..<(state.filledBytes + count))
         // Synced chunk by chunk, so that no large write delays the log's own syncs.
@@ -111,7 +111,7 @@ final class NextSegment: Sendable {
 }
 
 extension DiskFile {
-    mutating func fillWithZeros(_ range: Range<Int>) throws(DiskError) {
+    mutating func fillWithZeros(_ range: Range<Int>) throws(SystemError) {
         let zeros = try DiskBlocks(count: min(range.count, NextSegment.pieceBytes))
         for start in stride(from: range.lowerBound, to: range.upperBound, by: zeros.count) {
             try write(zeros, 0..<min(zeros.count, range.upperBound - start), at: start)

@@ -17,7 +17,7 @@ package final class NoteFile {
     /// Reads the lines of the file; empty when there are none or the file is not intact.
     package func read() -> [[UInt64]] {
         // A missing file contains no notes.
-        guard let bytes = try? Disk.read(path) else { return [] }
+        guard let bytes = try? FileSystem.read(path) else { return [] }
         let text = String(decoding: bytes, as: UTF8.self)
         guard let end = text.range(of: Self.checksumWord) else { return [] }
         let body = text[..<end.lower]
@@ -25,7 +25,7 @@ package final class NoteFile {
         return body.split(separator: "\n").map { $0.split(separator: " ").compactMap { UInt64($0, radix: 16) } }
     }
 
-    package func write(_ notes: [[UInt64]]) throws(DiskError) {
+    package func write(_ notes: [[UInt64]]) throws(SystemError) {
         if file == nil { file = try DiskFile(opening: path, O_RDWR | O_CREAT) }
         var body: [UInt8] = []
         for note in notes {

@@ -20,7 +20,7 @@ struct SegmentFile: ~Copyable {
     private(set) var position: Int
 
     /// Continues a segment whose log ends at `position`.
-    init(_ file: consuming DiskFile, at position: Int, bypassingCache: Bool) throws(DiskError) {
+    init(_ file: consuming DiskFile, at position: Int, bypassingCache: Bool) throws(SystemError) {
         var blocks = try DiskBlocks(count: SegmentFile.bufferBytes)
         let begun = DiskBlocks.roundedDown(position)..<position
         if !begun.isEmpty { blocks.copy(try file.read(begun), 0..<begun.count, to: 0) }
@@ -33,7 +33,7 @@ struct SegmentFile: ~Copyable {
     var path: String { file.path }
     var bypassesCache: Bool { file.bypassesCache }
 
-    mutating func append(_ bytes: [UInt8], _ range: Range<Int>, _ failpoint: Failpoint) throws(DiskError) {
+    mutating func append(_ bytes: [UInt8], _ range: Range<Int>, _ failpoint: Failpoint) throws(SystemError) {
         let injected = try InjectedWrite(failpoint, range, file.path)
         let end = injected.range.upperBound
         var next = injected.range.lowerBound
@@ -52,11 +52,11 @@ struct SegmentFile: ~Copyable {
         if let error = injected.error { throw error }
     }
 
-    func sync(_ failpoint: Failpoint) throws(DiskError) { try file.syncData(failpoint) }
+    func sync(_ failpoint: Failpoint) throws(SystemError) { try file.syncData(failpoint) }
 
     /// Cuts off the space after the log's end, or data that was not acknowledged when a write failed. The segment is not written to
     /// again.
-    func cut(to position: Int) throws(DiskError) { try file.truncate(to: position) }
+    func cut(to position: Int) throws(SystemError) { try file.truncate(to: position) }
 
     mutating func wasRenamed(to path: String) { file.path = path }
 }

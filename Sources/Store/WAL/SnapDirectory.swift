@@ -18,21 +18,21 @@ package struct SnapDirectory: Sendable {
         let began = Clock.monotonic()
         let bytes = snapshot.encoded()
         let encoded = Clock.monotonic()
-        try disk { () throws(DiskError) in
-            try Disk.replace(path + "/\(snapshot.name)", with: bytes, .snapSave, .snapRename)
+        try disk { () throws(SystemError) in
+            try FileSystem.replace(path + "/\(snapshot.name)", with: bytes, .snapSave, .snapRename)
         }
         return (encoded - began, Clock.monotonic() - encoded)
     }
 
     /// Names, newest first.
     package func names() throws(LogError) -> [SnapName] {
-        let names = try disk { () throws(DiskError) in try Disk.names(in: path) }
+        let names = try disk { () throws(SystemError) in try FileSystem.names(in: path) }
         return names.compactMap { SnapName($0) }.sorted(by: >)
     }
 
     package func read(_ name: SnapName) throws(LogError) -> SnapFile {
         let file = path + "/\(name)"
-        let bytes = try disk { () throws(DiskError) in try Disk.read(file) }
+        let bytes = try disk { () throws(SystemError) in try FileSystem.read(file, bytesMax: .max) }
         return try reading { () throws(LogDamage) in try SnapFile(decoding: bytes, file: file) }
     }
 
@@ -47,7 +47,7 @@ package struct SnapDirectory: Sendable {
                 guard case .damage(let damage) = error else { throw error }
                 broken.append(damage)
                 let file = path + "/\(name)"
-                try disk { () throws(DiskError) in try Disk.rename(file, to: file + ".broken") }
+                try disk { () throws(SystemError) in try FileSystem.rename(file, to: file + ".broken") }
             }
             if let snapshot, try accepts(snapshot) { return (snapshot, broken) }
         }
@@ -60,10 +60,10 @@ package struct SnapDirectory: Sendable {
         let all = try names()
         var removed = all.dropFirst(max(1, count)).map { "\($0)" }
         if let oldest = all.prefix(max(1, count)).map(\.index).min() {
-            let names = try disk { () throws(DiskError) in try Disk.names(in: path) }
+            let names = try disk { () throws(SystemError) in try FileSystem.names(in: path) }
             removed += names.filter { SnapDirectory.imageIndex($0).map { $0 < oldest } ?? false }
         }
-        for name in removed { try disk { () throws(DiskError) in try Disk.remove(path + "/" + name) } }
+        for name in removed { try disk { () throws(SystemError) in try FileSystem.remove(path + "/" + name) } }
         return removed
     }
 

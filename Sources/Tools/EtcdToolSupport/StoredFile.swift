@@ -1,46 +1,21 @@
-// Reads the local files that commands need.
+// Reports file errors in the wording of Go, as etcdctl and etcdutl do.
 
-import CLinux
 import Glibc
 import Linux
-import Primitives
 
 package enum StoredFile {
-    /// Why a file cannot be read, in the words of Go's `open`; nil when it can be read.
+    /// Returns why a file cannot be opened for reading, or nil if it can.
     package static func refusal(toRead path: String) -> String? {
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { return "open \(path): \(lowercased(SystemError("open", path).reason))" }
-        close(descriptor)
+        do throws(SystemError) { _ = try DiskFile(opening: path, O_RDONLY) } catch { return shown(error) }
         return nil
     }
 
-    package static func size(_ path: String) throws(SystemError) -> Int {
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { throw SystemError("stat", path) }
-        defer { close(descriptor) }
-        var status = stat()
-        guard unsafe fstat(descriptor, &status) == 0 else { throw SystemError("stat", path) }
-        return Int(status.st_size)
+    package static func sync(_ path: String) throws(CtlFailure) {
+        do throws(SystemError) { try FileSystem.syncFile(path) } catch { throw CtlFailure(.error, shown(error)) }
     }
 
-    package static func exists(_ path: String) -> Bool { unsafe access(path, F_OK) == 0 }
-
-    package static func read(_ path: String) throws(SystemError) -> Bytes {
-        let descriptor = unsafe covey_open(path, O_RDONLY, 0)
-        guard descriptor >= 0 else { throw SystemError("open", path) }
-        defer { close(descriptor) }
-        var bytes: Bytes = []
-        bytes.reserveCapacity(try size(path) + 1)
-        var piece = Bytes(repeating: 0, count: 1 << 20)
-        while true {
-            let count = unsafe piece.withUnsafeMutableBytes { unsafe Glibc.read(descriptor, $0.baseAddress, $0.count) }
-            if count == 0 { return bytes }
-            if count < 0 {
-                if errno == EINTR { continue }
-                throw SystemError("read", path)
-            }
-            bytes += piece[..<count]
-        }
+    package static func copy(_ from: String, to: String) throws(CtlFailure) {
+        do throws(SystemError) { try FileSystem.copy(from, to: to) } catch { throw CtlFailure(.error, shown(error)) }
     }
 
     /// Advice for a file that could not be written.

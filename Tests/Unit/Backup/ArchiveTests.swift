@@ -7,6 +7,7 @@ import Crypto
 import Digest
 import Formats
 import Glibc
+import Linux
 import MVCC
 import Primitives
 import Protobuf
@@ -179,11 +180,11 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [], to: folder("x.db")) }
         #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [AgeIdentity.generate()], to: folder("x.db")) }
         let path = folder("target") + "/" + chain.base.snapshotName
-        let bytes = try KeyFile.read(path).bytes
+        let bytes = try FileSystem.read(path)
         for damaged in [Array(bytes.dropLast()), Array(bytes.dropLast(5000)), bytes + [0], []] {
-            try KeyFile.write(damaged, to: path, mode: 0o600)
+            try FileSystem.write(damaged, to: path, mode: 0o600)
             #expect(throws: ArchiveError.self) { try archive.restore(chain, with: [owner], to: folder("x.db")) }
-            #expect(!KeyFile.exists(folder("x.db")))
+            #expect(!FileSystem.exists(folder("x.db")))
         }
     }
 
@@ -276,7 +277,7 @@ private func bucket(_ name: String, _ path: String) throws -> [[UInt8]: [UInt8]]
     @Test func `an unmounted share is not written to`() {
         let target = FolderTarget("/nonexistent/share", name: "near")
         #expect(throws: TargetError.self) { try target.writeAll("a/b", [1]) }
-        #expect(!KeyFile.exists("/nonexistent"))
+        #expect(!FileSystem.exists("/nonexistent"))
     }
 
     @Test func `pruning removes unfinished backups and keeps retained ones`() throws {

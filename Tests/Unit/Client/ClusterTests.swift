@@ -4,12 +4,13 @@ import CoveyClient
 import Crypto
 import GRPC
 import Glibc
+import Linux
 import Primitives
 import Protobuf
 import TestSupport
 import Testing
 
-func write(_ bytes: [UInt8], to path: String) throws { try KeyFile.write(bytes, to: path, mode: 0o600) }
+func write(_ bytes: [UInt8], to path: String) throws { try FileSystem.write(bytes, to: path, mode: 0o600) }
 
 private let program = (RealTools.etcd35 ?? "") + "/etcd"
 

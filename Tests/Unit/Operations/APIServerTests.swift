@@ -2,6 +2,7 @@
 
 import Crypto
 import GRPC
+import Linux
 import Operations
 import Planner
 import Protobuf
@@ -28,8 +29,8 @@ import Testing
     }
 
     private func place(_ path: String) throws {
-        try KeyFile.makeFolder(String(path.prefix(upTo: path.lastIndex(of: "/")!)))
-        try KeyFile.write(Array("    - --bind-address=127.0.0.1\n    - --secure-port=\(port)\n".utf8), to: path, mode: 0o600)
+        try FileSystem.makeDirectories(String(path.prefix(upTo: path.lastIndex(of: "/")!)))
+        try FileSystem.write(Array("    - --bind-address=127.0.0.1\n    - --secure-port=\(port)\n".utf8), to: path, mode: 0o600)
     }
 
     private func stop() throws(GRPCStatus) -> OrderAnswer {
@@ -63,7 +64,7 @@ import Testing
     @Test func `a closed API server port is reported as not listening`() throws {
         try place(places.aside)
         try place(keeper.folders.kubernetes + "/pki/ca.crt")
-        try KeyFile.write(
+        try FileSystem.write(
             CertificateAuthority.create(name: "kubernetes", now: 1_800_000_000, validitySeconds: 86_400).certificate.pem,
             to: keeper.folders.kubernetes + "/pki/ca.crt", mode: 0o644)
         let sight = try #require(places.sight())

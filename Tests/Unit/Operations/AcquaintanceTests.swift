@@ -29,14 +29,14 @@ import Testing
     private func place(_ hosts: String, _ server: String = "") throws {
         let text = "metadata: {name: main, generation: 1}\nspec:\n\(server)  hosts: {\(hosts)}\n"
         _ = try InventoryFile.parse(Array(text.utf8), "test")
-        try KeyFile.write(Array(text.utf8), to: folder + "/inventory.yaml", mode: 0o644)
+        try FileSystem.write(Array(text.utf8), to: folder + "/inventory.yaml", mode: 0o644)
     }
 
     /// A script that leaves a trace when it runs, and says that it is an etcd.
     private func program(_ name: String, _ more: String = "") throws -> String {
         let path = "\(folder)/\(name)"
         let text = "#!/bin/sh\n\(more)\necho 'etcd Version: 3.5.1'\n"
-        try KeyFile.write(Array(text.utf8), to: path, mode: 0o755)
+        try FileSystem.write(Array(text.utf8), to: path, mode: 0o755)
         return path
     }
 
@@ -59,10 +59,10 @@ import Testing
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied, "there is no inventory yet")
         try place("kv1: 10.0.0.1, kv2: 10.0.0.2, kv3: 10.0.0.3", "  server: {engine: etcd, binary: \(known)}\n")
         #expect(refusal { try describe(strange, by: "agent:kv2") } == .permissionDenied)
-        #expect(!KeyFile.exists(mark))
+        #expect(!FileSystem.exists(mark))
         #expect(try describe(known, by: "agent:kv2").engineVersion == "3.5.1")
         #expect(refusal { try describe("", by: "agent:kv2", data: "/etc") } == .permissionDenied, "nor is a folder tried")
-        #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && KeyFile.exists(mark))
+        #expect(try describe(strange, by: "operator").engineVersion == "3.5.1" && FileSystem.exists(mark))
     }
 
     @Test func `agents of hosts that are in no local inventory are rejected`() throws {

@@ -5,6 +5,7 @@ import Crypto
 import Inventory
 import InventorySupport
 import JSON
+import Linux
 import Protobuf
 import Telemetry
 import TestSupport
@@ -108,7 +109,7 @@ import Testing
         let families = Set(told.split(separator: "\n").filter { $0.hasPrefix("# TYPE ") }.map { $0.split(separator: " ")[2] })
         var expressions: [Substring] = []
         for name in ["covey-alerts.yaml", "grafana/covey-members.json", "grafana/covey-cluster.json"] {
-            let text = String(decoding: try KeyFile.read("\(RealTools.root)/Templates/\(name)").bytes, as: UTF8.self)
+            let text = String(decoding: try FileSystem.read("\(RealTools.root)/Templates/\(name)"), as: UTF8.self)
             let found = text.split(separator: "\n").filter { $0.contains("expr:") || $0.contains("\"expr\":") }
             #expect(found.count >= 12, "\(name)")
             expressions += found

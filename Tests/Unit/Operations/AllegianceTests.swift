@@ -5,6 +5,7 @@ import GRPC
 import Glibc
 import Inventory
 import JSON
+import Linux
 import Protobuf
 import TestSupport
 import Testing
@@ -47,12 +48,12 @@ import Testing
         let (first, second) = (try FleetAuthorities.making(machine("a"), inventory), try FleetAuthorities.making(machine("b"), inventory))
         #expect(try enroll(first) == nil)
         #expect(try enroll(first) == nil, "its own authority may do so again")
-        let before = try KeyFile.read(folders.certificate).bytes
+        let before = try FileSystem.read(folders.certificate)
         #expect(try enroll(second)?.contains("this host is already enrolled with the CA \"main agent CA\"") == true)
         let tokens = EnrolmentTokens(folder: folders.identity + "/releases")
         #expect(
             try enroll(second, release: "00000000." + String(repeating: "0", count: 32))?.contains("was not created on this host") == true)
-        #expect(try KeyFile.read(folders.certificate).bytes == before && folders.authorityIs(first))
+        #expect(try FileSystem.read(folders.certificate) == before && folders.authorityIs(first))
         #expect(throws: JoinCommand.Refused.self) { try Allegiance(folders).check(pin: "", release: "") }
         let token = try tokens.make(for: "this host", lifetimeSeconds: 60, now: Int64(time(nil)))
         try Allegiance(folders).check(pin: "", release: token)
@@ -63,7 +64,7 @@ import Testing
     @Test func `only enrollment creates CAs`() throws {
         let failure = #expect(throws: PKIError.self) { try FleetAuthorities(machine("c"), inventory) }
         #expect(failure.map { "\($0)" }?.contains("covey operator request") == true)
-        #expect(!KeyFile.exists(machine("c").root), "nothing is left that looks like one")
+        #expect(!FileSystem.exists(machine("c").root), "nothing is left that looks like one")
         #expect(throws: PKIError.self) { try FleetIdentity.ofOperator(machine("c"), inventory) }
     }
 
@@ -110,7 +111,7 @@ import Testing
         #expect(try keeper.observe("main").revoked.map(\.serial) == ["41aa", "42bb"])
         // A line that a crash cut short spoils no other.
         let book = CertificateBook(keeper.folders.revoked("main"))
-        try KeyFile.write(try KeyFile.read(book.path).bytes + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
+        try FileSystem.write(try FileSystem.read(book.path) + Array("{\"authority\":\"pe".utf8), to: book.path, mode: 0o600)
         #expect(try revoke("client", "43cc", ends: now + 1000).isChanged)
         #expect(keeper.cluster("main").revocations.all().map(\.serial) == ["41aa", "42bb", "43cc"])
         now += 500

@@ -5,6 +5,7 @@ import Digest
 import GRPC
 import Glibc
 import JSON
+import Linux
 import Protobuf
 import TestSupport
 import Testing
@@ -54,11 +55,11 @@ import Testing
     @Test func `a torn record is truncated at any offset, and the truncation is recorded`() throws {
         var log = try log()
         try write(["a", "b"], &log)
-        let keep = try KeyFile.read(file()).bytes.count
+        let keep = try FileSystem.read(file()).count
         try write(["c"], &log)
-        let whole = try KeyFile.read(file()).bytes
+        let whole = try FileSystem.read(file())
         for length in [keep + 1, keep + 64, keep + 65, keep + 66, (keep + whole.count) / 2, whole.count - 1] {
-            try KeyFile.write(Array(whole.prefix(length)), to: file(), mode: 0o600)
+            try FileSystem.write(Array(whole.prefix(length)), to: file(), mode: 0o600)
             #expect(try check().torn == length - keep)
             var again = try self.log()
             #expect(try steps() == ["a", "b", "audit"], "cut at \(length)")
@@ -68,7 +69,7 @@ import Testing
             #expect(chain.remarks.first?.contains("\(length - keep) bytes") == true, "\(chain.remarks)")
         }
         // As a file system may leave it: the length is there, the bytes are not.
-        try KeyFile.write(Array(whole.prefix(keep)) + [UInt8](repeating: 0, count: 90), to: file(), mode: 0o600)
+        try FileSystem.write(Array(whole.prefix(keep)) + [UInt8](repeating: 0, count: 90), to: file(), mode: 0o600)
         _ = try self.log()
         #expect(try check().broken == nil)
     }
@@ -76,9 +77,9 @@ import Testing
     @Test func `a changed, missing, added or reordered record is identified`() throws {
         var log = try log()
         try write(["a", "b", "c", "d"], &log)
-        let lines = try KeyFile.read(file()).bytes.split(separator: 0x0a).map { Array($0) + [0x0a] }
+        let lines = try FileSystem.read(file()).split(separator: 0x0a).map { Array($0) + [0x0a] }
         func broken(_ lines: [[UInt8]]) throws -> UInt64? {
-            try KeyFile.write(Array(lines.joined()), to: file(), mode: 0o600)
+            try FileSystem.write(Array(lines.joined()), to: file(), mode: 0o600)
             return try check().broken?.record
         }
         #expect(try broken(lines) == nil)
@@ -94,11 +95,11 @@ import Testing
         let forged = Array("\(hexadecimal(SHA256Digest.hash(Array(text.utf8)))) \(text)\n".utf8)
         #expect(try broken([lines[0], forged, lines[2], lines[3]]) == 2)
         // Whoever makes all anew is found out by those who remember.
-        try KeyFile.write(Array((lines.prefix(1) + [forged]).joined()), to: file(), mode: 0o600)
+        try FileSystem.write(Array((lines.prefix(1) + [forged]).joined()), to: file(), mode: 0o600)
         #expect(try check().broken == nil)
         let anchor = AuditChain.Anchor(record: 1, hash: String(decoding: lines[1].prefix(64), as: UTF8.self))
         #expect(try check(anchor).broken?.what.contains("has changed since") == true)
-        try KeyFile.write(lines[0], to: file(), mode: 0o600)
+        try FileSystem.write(lines[0], to: file(), mode: 0o600)
         #expect(try check(anchor).broken?.what.contains("is now missing") == true)
     }
 
@@ -138,15 +139,15 @@ import Testing
     @Test func `a corrupt log is preserved, and a new file records the corruption once`() throws {
         var log = try log()
         try write(["a", "b", "c"], &log)
-        var bytes = try KeyFile.read(file()).bytes
+        var bytes = try FileSystem.read(file())
         bytes[80] ^= 1
-        try KeyFile.write(bytes, to: file(), mode: 0o600)
+        try FileSystem.write(bytes, to: file(), mode: 0o600)
         var again = try self.log()
         #expect(again.damage?.contains("record 0") == true)
         try write(["d"], &again)
         let third = try self.log()
         #expect(third.damage != nil && third.count == again.count && AuditReading.segments(folder).count == 2)
-        #expect(try KeyFile.read(file()).bytes == bytes)
+        #expect(try FileSystem.read(file()) == bytes)
         #expect(try check().broken?.record == 0)
     }
 
@@ -156,7 +157,7 @@ import Testing
         try log.append([.init("result", .string("cannot read " + key))], at: 1)
         let endless = String(repeating: "x", count: 99_999)
         try log.append([.init("arguments", .array([.string(key)])), .init("result", .string(endless))], at: 1)
-        let text = String(decoding: try KeyFile.read(file()).bytes, as: UTF8.self)
+        let text = String(decoding: try FileSystem.read(file()), as: UTF8.self)
         #expect(!text.contains("PRIVATE") && text.utf8.count < 2 * AuditLog.textBytesMax)
     }
 
@@ -234,7 +235,7 @@ import Testing
         let audit = folder + "/var/lib/covey-agent/main/audit"
         #expect(rename(audit, audit + ".away") == 0)
         #expect(throws: GRPCStatus.self) { try pause(keeper, 1) }
-        #expect(!KeyFile.exists(folder + "/var/lib/covey-agent/main/paused"))
+        #expect(!FileSystem.exists(folder + "/var/lib/covey-agent/main/paused"))
     }
 
     @Test func `the log is read in chunks, byte for byte`() throws {

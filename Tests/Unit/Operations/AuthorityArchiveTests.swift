@@ -33,14 +33,14 @@ import Testing
         let archive = try AuthorityArchive(sealed: sealed, [key], source: "x.age")
         let foreign = #expect(throws: PKIError.self) { try archive.place(in: folder("two", "other"), of: "other") }
         #expect(foreign?.description.contains("does not belong to cluster other") == true)
-        #expect(Folder.names(in: folder("two", "other").root).isEmpty, "nothing is left of what was refused")
+        #expect(FileSystem.namesIfReadable(in: folder("two", "other").root).isEmpty, "nothing is left of what was refused")
 
         try archive.place(in: folder("two"), of: "main")
         let there = try FleetAuthorities(folder("two"), inventory)
         #expect(there.agents.certificate.fingerprint == made.agents.certificate.fingerprint)
         #expect(try AuthorityShelf(folder("two").pki, .peer).names == shelf.names)
         #expect(Set(made.book.all(now: made.now).map(\.serial)).isSubset(of: there.book.all(now: made.now).map(\.serial)))
-        #expect(try KeyFile.read(folder("two").pki + "/agent-ca.key").mode & 0o077 == 0)
+        #expect(try FileSystem.readWithMode(folder("two").pki + "/agent-ca.key").mode & 0o077 == 0)
         let again = #expect(throws: PKIError.self) { try archive.place(in: folder("two"), of: "main") }
         #expect(again?.description.contains("already exists") == true)
     }

@@ -16,8 +16,8 @@ import Testing
 
     private func begin(_ role: HeldAuthority) throws -> AuthorityShelf {
         let first = try CertificateAuthority.create(name: "main \(role) CA", organizations: ["main"], now: now, validitySeconds: 86_400)
-        try KeyFile.write(first.key.pem, to: "\(folder)/\(role)-ca.key", mode: 0o600)
-        try KeyFile.write(first.certificate.pem, to: "\(folder)/\(role)-ca.crt", mode: 0o644)
+        try FileSystem.write(first.key.pem, to: "\(folder)/\(role)-ca.key", mode: 0o600)
+        try FileSystem.write(first.certificate.pem, to: "\(folder)/\(role)-ca.crt", mode: 0o644)
         return try AuthorityShelf(folder, role)
     }
 
@@ -47,7 +47,7 @@ import Testing
         #expect(problem([leaf] + bridge, [shelf.current]) == nil && problem([leaf], [old]) != nil)
         try shelf.retire()
         #expect(shelf.names == .init(current: "main client CA G2") && shelf.operatorsBefore.isEmpty)
-        #expect(Folder.names(in: folder + "/retired").count == 2)
+        #expect(FileSystem.namesIfReadable(in: folder + "/retired").count == 2)
         // Once more, and nothing vouches for what may be in other hands.
         try shelf.makeNext(now: now, seconds: 86_400)
         try shelf.takeOver(isBridged: false, operators: [], now: now)
@@ -59,12 +59,12 @@ import Testing
         try shelf.makeNext(now: now, seconds: 86_400)
         // As `takeOver` leaves it before its first rename, and between the two.
         for name in ["key", "crt"] {
-            try KeyFile.write(KeyFile.read("\(folder)/peer-ca.\(name)").bytes, to: "\(folder)/peer-ca.former.\(name)", mode: 0o600)
+            try FileSystem.write(FileSystem.read("\(folder)/peer-ca.\(name)"), to: "\(folder)/peer-ca.former.\(name)", mode: 0o600)
         }
         for hasMovedKey in [false, true] {
             let copy = temporaryFolder("shelf-copy")
-            for name in Folder.names(in: folder) {
-                try KeyFile.write(KeyFile.read("\(folder)/\(name)").bytes, to: "\(copy)/\(name)", mode: 0o600)
+            for name in FileSystem.namesIfReadable(in: folder) {
+                try FileSystem.write(FileSystem.read("\(folder)/\(name)"), to: "\(copy)/\(name)", mode: 0o600)
             }
             if hasMovedKey { #expect(rename(copy + "/peer-ca.next.key", copy + "/peer-ca.key") == 0) }
             let mended = try AuthorityShelf(copy, .peer)

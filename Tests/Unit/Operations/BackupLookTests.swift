@@ -4,6 +4,7 @@
 import BackupModel
 import Crypto
 import Inventory
+import Linux
 import Primitives
 import Protobuf
 import TestSupport
@@ -53,8 +54,8 @@ import Testing
             target.changesMoment = report.written
             report.targets = [target]
             let place = keeper.folders.backups("main")
-            try KeyFile.makeFolder(place)
-            try KeyFile.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
+            try FileSystem.makeDirectories(place)
+            try FileSystem.write(Array(report.json.text().utf8), to: place + "/report.json", mode: 0o600)
             let inventory = try InventoryFile.parse(Array(Self.text.utf8), "test").inventory
             let site = MemberSite(cluster: "main", inventory: inventory, unit: AgentPB.UnitState(), data: "", log: "")
             #expect(BackupLook.look(site, keeper)?.trouble == one.trouble, "\(one)")

@@ -2,6 +2,7 @@ import CLI
 import Crypto
 import Glibc
 import JSON
+import Linux
 import TestSupport
 import Testing
 
@@ -48,7 +49,7 @@ import Testing
     @Test(arguments: [("etcdctl", "member"), ("etcdutl", "snapshot"), ("etcd", "gateway")])
     func `under upstream's names a mistyped subcommand shows help as upstream does`(name: String, group: String) throws {
         let directory = temporaryFolder("personality")
-        try KeyFile.makeFolder(directory)
+        try FileSystem.makeDirectories(directory)
         symlink(RealTools.covey, "\(directory)/\(name)")
         let run = Subprocess.run("\(directory)/\(name)", [group, "xyzzy"])
         #expect(run.status == 0 && run.output.lowercased().contains("usage"), "\(run.output)")
@@ -79,7 +80,7 @@ import Testing
 
     @Test func `with JSON output every command prints exactly one document, also on errors`() throws {
         let folder = temporaryFolder("commands")
-        try KeyFile.makeFolder(folder)
+        try FileSystem.makeDirectories(folder)
         let commands = Self.all(below: Self.tree.command)
         #expect(commands.count > 60)
         for (path, command) in commands {

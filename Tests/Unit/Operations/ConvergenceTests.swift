@@ -3,6 +3,7 @@
 
 import Crypto
 import Glibc
+import Linux
 import TestSupport
 import Testing
 
@@ -28,11 +29,11 @@ import Testing
 
         /// The operator's own copy, for looking.
         func write(_ generation: Int) throws {
-            try KeyFile.write(Array(text(generation).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+            try FileSystem.write(Array(text(generation).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         }
 
         func place(_ text: String, on host: String) throws {
-            try KeyFile.write(Array(text.utf8), to: "\(fleet.folder)/\(host)/etc/covey/inventory.yaml", mode: 0o644)
+            try FileSystem.write(Array(text.utf8), to: "\(fleet.folder)/\(host)/etc/covey/inventory.yaml", mode: 0o644)
         }
 
         func start(_ host: String, crashAt point: String = "") { fleet.start(host, crashAt: point, more: ["--soak", "0s"]) }
@@ -138,7 +139,7 @@ import Testing
         var first = hosts.text(1)
         for host in ["n2", "n3"] { first = first.replacing("\(host): {", with: "\(host): {role: spare, ") }
         // Who issues is no member yet.
-        try KeyFile.write(Array(first.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(first.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         #expect(fleet.covey("ca", "distribute").status == 0)
         for host in Self.names { try hosts.place(first, on: host) }
         try #require(hosts.settled(1), "\(fleet.log("n1"))")

@@ -2,6 +2,7 @@
 
 import Crypto
 import Inventory
+import Linux
 import TestSupport
 import Testing
 
@@ -54,13 +55,13 @@ import Testing
         try withTokens { tokens in
             let token = try tokens.make(for: "kv1", lifetimeSeconds: 900, now: 1000)
             let path = "\(tokens.folder)/\(token.prefix(8)).json"
-            let text = String(decoding: try KeyFile.read(path).bytes, as: UTF8.self)
+            let text = String(decoding: try FileSystem.read(path), as: UTF8.self)
             #expect(!text.contains(token.suffix(32)) && text.contains("kv1"))
-            #expect(try KeyFile.read(path).mode & 0o777 == 0o600)
+            #expect(try FileSystem.readWithMode(path).mode & 0o777 == 0o600)
             tokens.removeOld(now: 1900)
-            #expect(KeyFile.exists(path))
+            #expect(FileSystem.exists(path))
             tokens.removeOld(now: 1900 + 86_401)
-            #expect(!KeyFile.exists(path))
+            #expect(!FileSystem.exists(path))
         }
     }
 

@@ -3,6 +3,7 @@
 import Crypto
 import Glibc
 import LMDB
+import Linux
 import MVCC
 import TestSupport
 import Testing
@@ -20,12 +21,12 @@ extension FleetTests {
             esac
 
             """
-        try KeyFile.write(Array(script.utf8), to: path, mode: 0o755)
-        let key = String(decoding: try KeyFile.read(fleet.folder + "/release.pub").bytes, as: UTF8.self).prefix { $0 != "\n" }
+        try FileSystem.write(Array(script.utf8), to: path, mode: 0o755)
+        let key = String(decoding: try FileSystem.read(fleet.folder + "/release.pub"), as: UTF8.self).prefix { $0 != "\n" }
         let signed = Subprocess.run(RealTools.covey, ["artifact", "sign", path, "--key", fleet.folder + "/release.key"])
         try #require(signed.status == 0, "\(signed.output)")
         let server = "  server: {artifact: {file: \(path), keys: {release: \"\(key)\"}}}\n  hosts:\n"
-        try KeyFile.write(
+        try FileSystem.write(
             Array(fleet.inventory("").replacing("  hosts:\n", with: server).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
     }
 
@@ -86,7 +87,7 @@ extension FleetTests {
         #expect(upgrade.events.contains("data hash mismatch: n1 has "), "\(upgrade.events)")
 
         // As it says, with the program that the others run.
-        try KeyFile.write(Array(fleet.inventory("").utf8), to: folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(fleet.inventory("").utf8), to: folder + "/cluster.yaml", mode: 0o600)
         let replaced = fleet.covey("member", "replace", "n1", "n4")
         #expect(replaced.status == 0, "\(replaced.output)")
         #expect(try fleet.etcdctl("get", "greeting").output == "greeting\nhello\n")

@@ -1,6 +1,7 @@
 // The certificates of a cluster with real agents renew automatically, and expired or wrong ones are repaired.
 
 import Crypto
+import Linux
 import Primitives
 import Protobuf
 import TestSupport
@@ -32,7 +33,7 @@ import Testing
             now: begin, validitySeconds: 30 * Self.day)
         profile.notAfter = old.notAfter - days * Self.day
         let key = try PrivateKey.load("\(folder)/\(name).key")
-        try KeyFile.write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(name).crt", mode: 0o644)
+        try FileSystem.write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(name).crt", mode: 0o644)
     }
 
     private func serial(_ fleet: FleetTests.Fleet, _ host: String, _ name: String) throws -> String {
@@ -69,11 +70,11 @@ import Testing
         #expect(verified.status == 0 && verified.output.contains("21 of 21 handshakes succeed"), "\(verified.output)")
 
         // Without holders nothing renews by itself, and their keys are gone.
-        #expect(KeyFile.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
-        try KeyFile.write(Array(fleet.inventory("").utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        #expect(FileSystem.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
+        try FileSystem.write(Array(fleet.inventory("").utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let taken = fleet.covey("apply")
         #expect(taken.status == 0 && taken.output.contains("n2  removed the intermediate client CA"), "\(taken.output)")
-        #expect(!KeyFile.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
+        #expect(!FileSystem.exists("\(fleet.folder)/n2/etc/covey/agent/authorities/main/client.key"))
         #expect(fleet.covey("certs", "repair").output.contains("Nothing to repair"))
         try ageIdentity(fleet, "n2", days: 300)
         #expect(eventually { fleet.log("n2").contains("run: covey certs renew n2") }, "\(fleet.log("n2"))")
@@ -118,7 +119,7 @@ import Testing
             hosts: old.dnsNames + old.ipAddresses.map(IPText.format), now: old.notBefore + 300 - days * Self.day, validitySeconds: 0)
         profile.notAfter = old.notAfter - days * Self.day
         let leaf = try agentAuthority(fleet, ofHolder: false).issue(profile, for: try PrivateKey.load("\(folder)/agent.key"))
-        try KeyFile.write(leaf.pem, to: "\(folder)/agent.crt", mode: 0o644)
+        try FileSystem.write(leaf.pem, to: "\(folder)/agent.crt", mode: 0o644)
     }
 
     @Test func `agents accept operators only from the root CA, and an expired agent can be enrolled again`() async throws {
@@ -134,8 +135,8 @@ import Testing
                 let key = try PrivateKey.generate()
                 let now = holder.certificate.notBefore + 600
                 let leaf = try holder.issue(CertificateProfile(commonName: name, now: now, validitySeconds: Self.day), for: key)
-                try KeyFile.write(key.pem, to: files + ".key", mode: 0o600)
-                try KeyFile.write(leaf.pem + holder.certificate.pem, to: files + ".crt", mode: 0o644)
+                try FileSystem.write(key.pem, to: files + ".key", mode: 0o600)
+                try FileSystem.write(leaf.pem + holder.certificate.pem, to: files + ".crt", mode: 0o644)
             } catch { throw FleetFailure(text: "\(error)") }
             let agents = try Agents(
                 inventory,

@@ -2,6 +2,7 @@
 
 import Crypto
 import Glibc
+import Linux
 import TestSupport
 import Testing
 
@@ -15,7 +16,7 @@ extension FleetTests {
     /// Writes the inventory with this artifact.
     private func write(_ fleet: Fleet, _ artifact: String) throws {
         let text = fleet.inventory("").replacing("  hosts:\n", with: "  server: {artifact: {\(artifact)}}\n  hosts:\n")
-        try KeyFile.write(Array(text.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(text.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
     }
 
     private func slot(_ fleet: Fleet, _ host: String) -> String {
@@ -42,7 +43,7 @@ extension FleetTests {
         func tool(_ words: String...) -> Subprocess { Subprocess.run(RealTools.covey, words) }
         #expect(tool("artifact", "key", "release", "--output-dir", folder).status == 0)
         #expect(tool("artifact", "key", "other", "--output-dir", folder).status == 0)
-        let key = String(decoding: try KeyFile.read(folder + "/release.pub").bytes, as: UTF8.self).trimmed
+        let key = String(decoding: try FileSystem.read(folder + "/release.pub"), as: UTF8.self).trimmed
         let trusting = "file: \(program), keys: {release: \"\(key)\"}"
         try write(fleet, trusting)
         let unsigned = fleet.covey("apply")

@@ -5,6 +5,7 @@ import Crypto
 import Glibc
 import InventorySupport
 import JSON
+import Linux
 import Planner
 import Protobuf
 import TestSupport
@@ -40,8 +41,8 @@ import Testing
                     "    \(name): {address: \(net).\(i + 1), client: \(port), peer: \(freePort()), metrics: \(freePort())\(role)}\n"
             }
             plain = text
-            try KeyFile.write(Array((text + settings).utf8), to: folder + "/cluster.yaml", mode: 0o600)
-            try KeyFile.makeFolder(folder + "/bin")
+            try FileSystem.write(Array((text + settings).utf8), to: folder + "/cluster.yaml", mode: 0o600)
+            try FileSystem.makeDirectories(folder + "/bin")
             symlink(RealTools.covey, folder + "/bin/covey")
         }
 
@@ -110,8 +111,8 @@ import Testing
             let profile = CertificateProfile(
                 commonName: "root", organizations: ["main"], usages: [.client], now: Int64(time(nil)) - 40 * 86_400,
                 validitySeconds: 30 * 86_400)
-            try KeyFile.write(key.pem, to: client + "/client.key", mode: 0o600)
-            try KeyFile.write(authority.issue(profile, for: key).pem, to: client + "/client.crt", mode: 0o644)
+            try FileSystem.write(key.pem, to: client + "/client.key", mode: 0o600)
+            try FileSystem.write(authority.issue(profile, for: key).pem, to: client + "/client.crt", mode: 0o644)
         }
 
         /// Ctrl-C between two members: it stops with what to type, nothing else begins, and the rest is done then.
@@ -187,7 +188,7 @@ import Testing
 
         /// Empty without such a file.
         func text(_ path: String) -> String {
-            (try? KeyFile.read("\(folder)/\(path)").bytes).map { String(decoding: $0, as: UTF8.self) } ?? ""
+            (try? FileSystem.read("\(folder)/\(path)")).map { String(decoding: $0, as: UTF8.self) } ?? ""
         }
     }
 
@@ -314,7 +315,7 @@ import Testing
         let fleet = try Fleet()
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         func use(_ settings: String) throws {
-            try KeyFile.write(Array(fleet.inventory(settings).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+            try FileSystem.write(Array(fleet.inventory(settings).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         }
         func hook(_ name: String, exit code: Int) -> String {
             "  hooks: {shell: true, beforeStep: ['echo \(name) >> \(fleet.folder)/ran; exit \(code)']}\n"
@@ -331,7 +332,7 @@ import Testing
         try #require(fleet.covey("op", "abort").status == 0)
         let binary = fleet.folder + "/planted"
         let script = "#!/bin/sh\necho binary >> \(fleet.folder)/ran\nexec \(RealTools.covey) \"$@\"\n"
-        try KeyFile.write(Array(script.utf8), to: binary, mode: 0o755)
+        try FileSystem.write(Array(script.utf8), to: binary, mode: 0o755)
         try use("  server: {artifact: {file: \(binary), allowUnsigned: true}}\n")
         fleet.kill("n3")
         fleet.start("n3", crashAt: "certificates/intent")
@@ -353,16 +354,16 @@ import Testing
         let live = try #require(Ledger(text: fleet.text("n1/var/lib/covey-agent/main/ledger.json")))
         func forge(_ ledger: Ledger, operation: AgentPB.Operation? = nil) throws {
             fleet.kill("n4")
-            try KeyFile.write(Array(ledger.json.text().utf8), to: records + "/ledger.json", mode: 0o600)
+            try FileSystem.write(Array(ledger.json.text().utf8), to: records + "/ledger.json", mode: 0o600)
             var bytes: [UInt8] = []
             operation?.append(to: &bytes)
-            if operation != nil { try KeyFile.write(bytes, to: records + "/operation.json", mode: 0o600) }
+            if operation != nil { try FileSystem.write(bytes, to: records + "/operation.json", mode: 0o600) }
             fleet.start("n4")
         }
         func expectUntouched(_ result: Subprocess, status: Int32, _ text: String) {
             #expect(result.status == status && result.output.contains(text), "\(result.output)")
             for host in ["n1", "n2", "n3"] {
-                #expect(!KeyFile.exists("\(fleet.folder)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
+                #expect(!FileSystem.exists("\(fleet.folder)/\(host)/var/lib/covey/quarantine"), "\(host): \(result.output)")
             }
         }
         var successor = live
@@ -390,7 +391,7 @@ import Testing
         try #require(fleet.covey("enroll", "--remote-shell", "env COVEY_AGENT_ROOT=\(fleet.folder)/HOST").status == 0)
         for host in fleet.hosts { fleet.start(host, crashAt: host == "n3" ? "certificates/intent" : "") }
         let old = fleet.folder + "/n1/var/lib/covey/main/member"
-        try KeyFile.makeFolder(old)
+        try FileSystem.makeDirectories(old)
         let refused = fleet.covey("apply")
         #expect(refused.status == 3 && refused.output.contains("DATA"), "\(refused.output)")
         #expect(fleet.text("n2/var/lib/covey-agent/main/ledger.json").isEmpty, "nothing was changed")
@@ -408,8 +409,8 @@ import Testing
         #expect(fleet.text("n3/var/lib/covey-agent/main/ledger.json").contains("\"pending\""))
         // That the others have recorded its cluster as ended does not suffice to quarantine its data.
         let evidence = "n3/var/lib/covey/main/member/evidence"
-        try KeyFile.makeFolder(fleet.folder + "/n3/var/lib/covey/main/member")
-        try KeyFile.write(Array("data".utf8), to: "\(fleet.folder)/\(evidence)", mode: 0o600)
+        try FileSystem.makeDirectories(fleet.folder + "/n3/var/lib/covey/main/member")
+        try FileSystem.write(Array("data".utf8), to: "\(fleet.folder)/\(evidence)", mode: 0o600)
         let unconfirmed = fleet.covey("apply")
         #expect(unconfirmed.status == 3 && unconfirmed.output.contains("n3 has member data"), "\(unconfirmed.output)")
         #expect(fleet.covey("apply", "--confirm-plan", "main").status == 3)

@@ -4,6 +4,7 @@
 import Crypto
 import Glibc
 import Inventory
+import Linux
 import TestSupport
 import Testing
 
@@ -35,7 +36,7 @@ import Testing
         let before = fleet.text("n1/etc/covey/agent/ca.crt")
         let taken = colleague("enroll", "--remote-shell", through)
         #expect(taken.status == 3 && taken.output.contains("this host is already enrolled with"), "\(taken.output)")
-        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !KeyFile.exists(fleet.folder + "/colleague/main/pki"))
+        #expect(fleet.text("n1/etc/covey/agent/ca.crt") == before && !FileSystem.exists(fleet.folder + "/colleague/main/pki"))
         let refused = colleague("certs", "renew", "n1")
         #expect(refused.status != 0 && refused.output.contains("covey operator request"), "\(refused.output)")
 
@@ -45,10 +46,10 @@ import Testing
         // Another name for a host is no order it takes: refused before anything is claimed.
         let right = fleet.text("cluster.yaml")
         let renamed = right.replacing("    n2:", with: "    m2:")
-        try KeyFile.write(Array(renamed.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(renamed.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let other = fleet.covey("apply")
         #expect(other.status == 3 && other.output.contains("was enrolled as n2"), "\(other.output)")
-        try KeyFile.write(Array(right.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(right.utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let again = fleet.covey("apply", "-o", "json")
         #expect(again.status == 0 && again.output.contains("\"kind\": \"nothing\""), "\(again.output)")
 
@@ -100,7 +101,7 @@ import Testing
         // What a host that is taken away had.
         let old = fleet.folder + "/old-peer"
         for end in [".crt", ".key"] {
-            try KeyFile.write(Array(fleet.text("n2/etc/covey/main/tls/peer\(end)").utf8), to: old + end, mode: 0o600)
+            try FileSystem.write(Array(fleet.text("n2/etc/covey/main/tls/peer\(end)").utf8), to: old + end, mode: 0o600)
         }
         #expect(shakes(old, \.peerPort, "peer") == "ok")
         let removed = fleet.covey("member", "remove", "n2", "--accept-even")

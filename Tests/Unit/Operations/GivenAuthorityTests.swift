@@ -20,8 +20,8 @@ import Testing
     private let now = Int64(Clock.wall() / 1_000_000_000)
 
     private func write(_ authority: CertificateAuthority, mode: UInt32 = 0o600) throws {
-        try KeyFile.write(authority.certificate.pem, to: base + "/corp.crt", mode: 0o644)
-        try KeyFile.write(authority.key.pem, to: base + "/corp.key", mode: mode)
+        try FileSystem.write(authority.certificate.pem, to: base + "/corp.crt", mode: 0o644)
+        try FileSystem.write(authority.key.pem, to: base + "/corp.key", mode: mode)
     }
 
     private func corporate(ends seconds: Int64 = year) throws -> CertificateAuthority {
@@ -37,7 +37,7 @@ import Testing
         let corp = try corporate()
         try write(corp)
         let authorities = try given()
-        #expect(!KeyFile.exists(base + "/main/pki/client-ca.key") && KeyFile.exists(base + "/main/pki/peer-ca.key"))
+        #expect(!FileSystem.exists(base + "/main/pki/client-ca.key") && FileSystem.exists(base + "/main/pki/peer-ca.key"))
         let host = authorities.inventory.hosts[0]
         let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: host.name)
         let leaf = try authorities.issue("server", host, csr.pem)
@@ -69,14 +69,14 @@ import Testing
         #expect(throws: PKIError.self) { try given() }
         let corp = try corporate()
         try write(corp)
-        try KeyFile.write(try PrivateKey.generate().pem, to: base + "/corp.key", mode: 0o600)
+        try FileSystem.write(try PrivateKey.generate().pem, to: base + "/corp.key", mode: 0o600)
         #expect(throws: PKIError.self) { try given() }
         let key = try PrivateKey.generate()
         let leaf = try corp.issue(CertificateProfile(commonName: "x", now: now, validitySeconds: Self.year), for: key)
-        try KeyFile.write(leaf.pem, to: base + "/corp.crt", mode: 0o644)
-        try KeyFile.write(key.pem, to: base + "/corp.key", mode: 0o600)
+        try FileSystem.write(leaf.pem, to: base + "/corp.crt", mode: 0o644)
+        try FileSystem.write(key.pem, to: base + "/corp.key", mode: 0o600)
         #expect(throws: PKIError.self) { try given() }
-        #expect(!KeyFile.exists(base + "/main/client/client.crt"), "nothing was made")
+        #expect(!FileSystem.exists(base + "/main/client/client.crt"), "nothing was made")
     }
 
     @Test func `the inventory must name both the certificate and the key`() {

@@ -35,14 +35,14 @@ private struct Corporation {
         _ kind: LeafKind, _ host: Inventory.Host, _ inventory: Inventory, in folder: String, days: Int64 = 90,
         change: (inout CertificateProfile) -> Void = { _ in }
     ) throws {
-        try KeyFile.makeFolder(folder)
+        try FileSystem.makeDirectories(folder)
         let key = try PrivateKey.generate()
         var profile = CertificateProfile(
             commonName: "svc", hosts: kind.names(host, inventory), usages: kind.usages, now: now, validitySeconds: days * Self.day)
         change(&profile)
-        try KeyFile.write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(kind.rawValue).crt", mode: 0o644)
-        try KeyFile.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
-        try KeyFile.write(authority.certificate.pem, to: "\(folder)/\(kind.authority.bundle)", mode: 0o644)
+        try FileSystem.write(try authority.issue(profile, for: key).pem, to: "\(folder)/\(kind.rawValue).crt", mode: 0o644)
+        try FileSystem.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+        try FileSystem.write(authority.certificate.pem, to: "\(folder)/\(kind.authority.bundle)", mode: 0o644)
     }
 }
 
@@ -109,7 +109,7 @@ private struct Corporation {
     }
 
     private func same(_ name: String) throws -> Bool {
-        try KeyFile.read("\(folder)/\(name)").bytes == KeyFile.read("\(keeper.folders.tls("main"))/\(name)").bytes
+        try FileSystem.read("\(folder)/\(name)") == FileSystem.read("\(keeper.folders.tls("main"))/\(name)")
     }
 
     @Test func `two installs of the same certificates within one second do not collide`() throws {
@@ -120,10 +120,10 @@ private struct Corporation {
         var used = [keeper.linkTarget(link)]
         for number in 1...3 {
             let next = "\(keeper.folders.configuration("main"))/next-\(number)"
-            try KeyFile.makeFolder(next, mode: 0o750)
-            try KeyFile.write([UInt8(number)], to: next + "/which", mode: 0o600)
+            try FileSystem.makeDirectories(next, mode: 0o750)
+            try FileSystem.write([UInt8(number)], to: next + "/which", mode: 0o600)
             try generations.enter(generations.new(serial), from: next)
-            #expect(try KeyFile.read(link + "/which").bytes == [UInt8(number)])
+            #expect(try FileSystem.read(link + "/which") == [UInt8(number)])
             used.append(keeper.linkTarget(link))
             // As after a failed proof: the newest is there and not in use.
             try keeper.pointLink(link, to: used[0])
@@ -145,7 +145,7 @@ private struct Corporation {
         for kind in [LeafKind.server, .client] { try put(kind) }
         try certify()
         for name in ["server.crt", "server.key", "client.crt", "client.key", "client-ca.crt"] { #expect(try same(name), "\(name)") }
-        #expect(try KeyFile.read(keeper.folders.tls("main") + "/server.key").mode & 0o777 == 0o600)
+        #expect(try FileSystem.readWithMode(keeper.folders.tls("main") + "/server.key").mode & 0o777 == 0o600)
         let seen = try keeper.observe("main")
         #expect(seen.certificates.filter(\.isExternal).map(\.name) == ["server", "client"])
         #expect(seen.certificates.allSatisfy { $0.problem.isEmpty } && keeper.cluster("main").certificates.renewalOrder() == nil)
@@ -175,7 +175,7 @@ private struct Corporation {
     @Test func `an invalid external certificate is reported with its file and remedy, and nothing is installed`() throws {
         for kind in [LeafKind.server, .client] { try put(kind) }
         try certify()
-        let used = try KeyFile.read(keeper.folders.tls("main") + "/server.crt").bytes
+        let used = try FileSystem.read(keeper.folders.tls("main") + "/server.crt")
         let path = folder + "/server"
         let cases: [(String, () throws -> Void, String)] = [
             (
@@ -186,7 +186,7 @@ private struct Corporation {
             ("ended", { try put(.server, days: -1) }, "has expired"),
             ("begins later", { try put(.server) { $0.notBefore += 7_200 } }, "is not valid yet"),
             (
-                "another key", { try KeyFile.write(try PrivateKey.generate().pem, to: path + ".key", mode: 0o600) },
+                "another key", { try FileSystem.write(try PrivateKey.generate().pem, to: path + ".key", mode: 0o600) },
                 "does not match its private key"
             ),
             (
@@ -195,14 +195,14 @@ private struct Corporation {
                     try put(.server); _ = chmod(path + ".key", 0o644)
                 }, "chmod 600"
             ),
-            ("no certificate", { try KeyFile.write([0x78], to: path + ".crt", mode: 0o644) }, "server.crt holds no certificate"),
+            ("no certificate", { try FileSystem.write([0x78], to: path + ".crt", mode: 0o644) }, "server.crt holds no certificate"),
             ("not there", { _ = unlink(path + ".key") }, "spec.tls.clientCA has mode external, so you must provide this file"),
             (
                 "of strangers",
                 {
                     try put(.server)
                     let other = try Corporation(now: time.now).authority
-                    try KeyFile.write(other.certificate.pem, to: folder + "/client-ca.crt", mode: 0o644)
+                    try FileSystem.write(other.certificate.pem, to: folder + "/client-ca.crt", mode: 0o644)
                 }, "by a CA in "
             ),
         ]
@@ -217,8 +217,8 @@ private struct Corporation {
             #expect(refusal { try certify(9) }.contains(said), "\(name): nor by an operator")
             _ = try? keeper.release(
                 AgentPB.ReleaseRequest(header: AgentPB.StepHeader(cluster: "main", operation: "a", epoch: 9), state: "failed"))
-            try? KeyFile.write([], to: keeper.folders.operation("main"), mode: 0o600)
-            #expect(try KeyFile.read(keeper.folders.tls("main") + "/server.crt").bytes == used, "\(name)")
+            try? FileSystem.write([], to: keeper.folders.operation("main"), mode: 0o600)
+            #expect(try FileSystem.read(keeper.folders.tls("main") + "/server.crt") == used, "\(name)")
         }
     }
 
@@ -230,9 +230,9 @@ private struct Corporation {
         #expect(throws: PKIError.self) { try FleetAuthorities.making(state, inventory) }
         try corp.put(.client, inventory.hosts[0], inventory, in: local)
         let authorities = try FleetAuthorities.making(state, inventory)
-        #expect(!KeyFile.exists(state.pki + "/client-ca.key") && KeyFile.exists(state.pki + "/peer-ca.key"))
+        #expect(!FileSystem.exists(state.pki + "/client-ca.key") && FileSystem.exists(state.pki + "/peer-ca.key"))
         #expect(try Certificate.load(state.client + "/client.crt")[0].issuer == corp.authority.certificate.subject)
-        #expect(try KeyFile.read(state.client + "/client.key").mode & 0o777 == 0o600)
+        #expect(try FileSystem.readWithMode(state.client + "/client.key").mode & 0o777 == 0o600)
         #expect(authorities.bundle(.client) == corp.authority.certificate.pem && authorities.own(.client) == nil)
         let csr = try SigningRequest.create(key: try PrivateKey.generate(), commonName: "kv1")
         #expect(refusal { try authorities.issue("server", inventory.hosts[0], csr.pem) }.contains("has mode external"))
@@ -259,7 +259,7 @@ private struct Corporation {
         let fleet = try FleetTests.Fleet()
         let pki = fleet.folder + "/pki"
         let modes = "  tls: {clientCA: {mode: external, directory: \(pki)}, peerCA: {mode: external, directory: \(pki)}}\n"
-        try KeyFile.write(Array(fleet.inventory(modes).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
+        try FileSystem.write(Array(fleet.inventory(modes).utf8), to: fleet.folder + "/cluster.yaml", mode: 0o600)
         let inventory = try InventoryFile.read(fleet.folder + "/cluster.yaml").inventory
         let corp = try Corporation(now: Int64(Clock.wall() / 1_000_000_000))
         // Agents of this test have roots of their own.

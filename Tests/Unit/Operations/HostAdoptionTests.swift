@@ -5,6 +5,7 @@ import GRPC
 import Inventory
 import InventorySupport
 import JSON
+import Linux
 import Protobuf
 import TestSupport
 import Testing
@@ -45,7 +46,7 @@ import Testing
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-        try KeyFile.makeFolder(folder + "/var/lib/etcd/default/member/wal")
+        try FileSystem.makeDirectories(folder + "/var/lib/etcd/default/member/wal")
         // Our own unit, which does not run; etcd's is looked at from the first rendering on.
         try render(Self.text)
         backend.process = 4711
@@ -57,7 +58,7 @@ import Testing
 
     @Test func `an adopted member gets records but no server configuration`() throws {
         #expect(units.name("main") == "etcd.service")
-        #expect(!KeyFile.exists(configuration) && KeyFile.exists(folder + "/etc/covey/main/cluster.yaml"))
+        #expect(!FileSystem.exists(configuration) && FileSystem.exists(folder + "/etc/covey/main/cluster.yaml"))
         #expect(!backend.told.contains { ["start", "stop", "restart", "mask"].contains($0) }, "\(backend.told)")
         let seen = try keeper.observe("main")
         #expect(seen.hasData && !seen.needsRestart)
@@ -71,28 +72,28 @@ import Testing
         let refusal = try #require(throws: GRPCStatus.self) { try render(Self.walked) }
         #expect(
             refusal.message.contains("runs under the unit etcd.service") && refusal.message.contains("covey migrate"), "\(refusal.message)")
-        #expect(units.name("main") == "etcd.service" && !KeyFile.exists(configuration))
+        #expect(units.name("main") == "etcd.service" && !FileSystem.exists(configuration))
     }
 
     @Test func `a stopped adopted member can move to Covey's unit and back`() throws {
         backend.process = 0
         try render(Self.walked)
-        #expect(units.name("main") == nil && KeyFile.exists(configuration))
+        #expect(units.name("main") == nil && FileSystem.exists(configuration))
         let tmpfiles = folder + "/etc/tmpfiles.d/covey-main.conf"
-        #expect(KeyFile.exists(tmpfiles))
+        #expect(FileSystem.exists(tmpfiles))
         try render(Self.text)
         #expect(units.name("main") == "etcd.service")
         // It would give the data to our user at the next boot.
-        #expect(!KeyFile.exists(tmpfiles))
+        #expect(!FileSystem.exists(tmpfiles))
     }
 
     @Test func `a fenced unit gets an unsatisfiable start condition, which unfencing removes`() throws {
         let dropIn = folder + "/etc/systemd/system/etcd.service.d/50-covey.conf"
         try units.setFenced("etcd.service", "main", true)
         #expect(units.isFenced("etcd.service"))
-        #expect(String(decoding: try KeyFile.read(dropIn).bytes, as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
+        #expect(String(decoding: try FileSystem.read(dropIn), as: UTF8.self).contains("\nConditionPathExists=/etc/covey/main/"))
         try units.setFenced("etcd.service", "main", false)
-        #expect(!units.isFenced("etcd.service") && !KeyFile.exists(folder + "/etc/systemd/system/etcd.service.d"))
+        #expect(!units.isFenced("etcd.service") && !FileSystem.exists(folder + "/etc/systemd/system/etcd.service.d"))
     }
 
     @Test func `a configuration file is parsed as etcd parses it`() throws {

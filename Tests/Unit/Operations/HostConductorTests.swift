@@ -5,6 +5,7 @@ import GRPC
 import Glibc
 import Inventory
 import InventorySupport
+import Linux
 import Protobuf
 import TestSupport
 import Testing
@@ -33,7 +34,7 @@ import Testing
     }
 
     private func place(_ text: String, mode: UInt32 = 0o644) throws {
-        try KeyFile.write(Array(text.utf8), to: folder + "/inventory.yaml", mode: mode)
+        try FileSystem.write(Array(text.utf8), to: folder + "/inventory.yaml", mode: mode)
     }
 
     private func inventory(_ text: String) throws -> Inventory { try InventoryFile.parse(Array(text.utf8), "test").inventory }
@@ -216,7 +217,7 @@ import Testing
         try place(text)
         _ = try keeper.release(AgentPB.ReleaseRequest(header: header(), state: "done"), by: "agent:kv2")
         #expect(refusal { try keeper.mayStep(header(), by: "agent:kv2") } == .aborted)
-        #expect(KeyFile.exists(keeper.folders.audit("main")), "refusals are in the audit log")
+        #expect(FileSystem.exists(keeper.folders.audit("main")), "refusals are in the audit log")
     }
 
     @Test func `an agent cannot install an uploaded binary`() throws {
@@ -230,7 +231,7 @@ import Testing
     /// A slot of a program that says what it is. The path is new each time, the content is not.
     private func package(_ version: String) throws -> Slot {
         let path = "\(folder)/package-\(version)"
-        try KeyFile.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n".utf8), to: path, mode: 0o755)
+        try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n".utf8), to: path, mode: 0o755)
         return try keeper.slots.install(package: path, now: 1) { _ in }
     }
 

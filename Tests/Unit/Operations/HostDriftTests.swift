@@ -36,7 +36,7 @@ import Testing
         ledger.state = .active
         for index in ledger.members.indices { ledger.members[index].wasStarted = true }
         _ = try keeper.writeLedger(AgentPB.WriteLedgerRequest(header: header, ledger: ledger.json.text()))
-        try KeyFile.makeFolder(folder + "/var/lib/covey/main/member/wal")
+        try FileSystem.makeDirectories(folder + "/var/lib/covey/main/member/wal")
         try render()
         backend.process = 4711
         #expect(try files() == [])
@@ -51,10 +51,10 @@ import Testing
         try keeper.observe("main", against: text).differences.filter { $0.kind == .file }
     }
 
-    private func read(_ path: String) throws -> String { String(decoding: try KeyFile.read(path).bytes, as: UTF8.self) }
+    private func read(_ path: String) throws -> String { String(decoding: try FileSystem.read(path), as: UTF8.self) }
     private func write(_ text: String, to path: String) throws {
-        if let slash = path.lastIndex(of: "/") { try KeyFile.makeFolder(String(path[..<slash])) }
-        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+        if let slash = path.lastIndex(of: "/") { try FileSystem.makeDirectories(String(path[..<slash])) }
+        try FileSystem.write(Array(text.utf8), to: path, mode: 0o644)
     }
 
     @Test func `an edited file is diffed by setting and rewritten, without restarting a server that never read it`() throws {
@@ -98,7 +98,7 @@ import Testing
         try render()
         #expect(try files() == [])
         #expect(backend.reloads == 1)
-        #expect(Folder.names(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
+        #expect(FileSystem.namesIfReadable(in: units).contains { $0.hasPrefix("covey-server@main.service.set-aside-") })
     }
 
     @Test func `host-specific settings are kept, reported, and activated by apply`() throws {

@@ -3,6 +3,7 @@ import Formats
 import GRPC
 import Glibc
 import Inventory
+import Linux
 import Primitives
 import Protobuf
 import TestSupport
@@ -84,7 +85,7 @@ final class RememberingBackend: ServiceBackend {
         } catch { return (error as? GRPCStatus)?.code }
     }
 
-    private func putData() throws { try KeyFile.makeFolder(folder + "/var/lib/covey/main/member") }
+    private func putData() throws { try FileSystem.makeDirectories(folder + "/var/lib/covey/main/member") }
 
     @Test func `an operation locks the cluster until it ends, and a takeover fences the old owner`() throws {
         #expect(try claim("a", 1).isGranted)
@@ -149,9 +150,9 @@ final class RememberingBackend: ServiceBackend {
         var head: [UInt8] = []
         WALEncoder.appendChecksum(0, to: &head)
         encoder.append(LogIdentity(member: MemberID(member), cluster: ClusterID(cluster)), to: &head)
-        try KeyFile.makeFolder(folder + "/var/lib/covey/main/member/wal")
+        try FileSystem.makeDirectories(folder + "/var/lib/covey/main/member/wal")
         let name = SegmentName(sequence: 0, firstIndex: 0).description
-        try KeyFile.write(head + [UInt8](repeating: 0, count: 5000), to: folder + "/var/lib/covey/main/member/wal/" + name, mode: 0o600)
+        try FileSystem.write(head + [UInt8](repeating: 0, count: 5000), to: folder + "/var/lib/covey/main/member/wal/" + name, mode: 0o600)
     }
 
     private func activeLedger() -> Ledger {
@@ -175,14 +176,14 @@ final class RememberingBackend: ServiceBackend {
         #expect(code { try control([.start]) } == .failedPrecondition, "another incarnation")
         try putLog(0xa1, 0xc1)
         _ = try control([.start])
-        #expect(KeyFile.exists(folder + "/var/lib/covey/main.identity.json"), "what the data says itself is written down again")
+        #expect(FileSystem.exists(folder + "/var/lib/covey/main.identity.json"), "what the data says itself is written down again")
     }
 
     @Test func `data is reported in the directory that a bootstrap would use, and where it cannot be ruled out`() throws {
         let wanted = Self.text + "  storage: {dataDir: /srv/kv}\n"
         let member = keeper.folders.root + "/srv/kv/member"
         #expect(try !keeper.observe("main", against: wanted).hasData)
-        try KeyFile.makeFolder(member)
+        try FileSystem.makeDirectories(member)
         #expect(try keeper.observe("main", against: wanted).hasData)
         // A link to itself fails with ELOOP, which root cannot override as it can permissions.
         try #require(rmdir(member) == 0 && symlink("member", member) == 0)
@@ -231,7 +232,7 @@ final class RememberingBackend: ServiceBackend {
         #expect(code { try setAside() } == .failedPrecondition)
         backend.active = "inactive"
         let place = try setAside().evidence
-        #expect(KeyFile.exists(place + "/member") && !KeyFile.exists(folder + "/var/lib/covey/main/member"))
+        #expect(FileSystem.exists(place + "/member") && !FileSystem.exists(folder + "/var/lib/covey/main/member"))
         #expect(try !setAside().isChanged)
     }
 
@@ -313,7 +314,7 @@ final class RememberingBackend: ServiceBackend {
         _ = try claim("a", 1)
         func render() throws -> String {
             _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
-            return String(decoding: try KeyFile.read(folder + "/etc/covey/main/server.yaml").bytes, as: UTF8.self)
+            return String(decoding: try FileSystem.read(folder + "/etc/covey/main/server.yaml"), as: UTF8.self)
         }
         #expect(code { try render() } == .failedPrecondition)
         var ledger = Ledger.pending(inventory, token: "main-1")
@@ -329,20 +330,20 @@ final class RememberingBackend: ServiceBackend {
         let file = folder + "/etc/covey/main/admitted-clients"
         func render() throws -> String {
             _ = try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
-            return String(decoding: try KeyFile.read(folder + "/etc/covey/main/server.yaml").bytes, as: UTF8.self)
+            return String(decoding: try FileSystem.read(folder + "/etc/covey/main/server.yaml"), as: UTF8.self)
         }
         var ledger = Ledger.pending(inventory, token: "main-1")
         _ = try write(ledger)
         #expect(try render().contains("client-admission-file: \"\(file)\""))
-        #expect(String(decoding: try KeyFile.read(file).bytes, as: UTF8.self) == "root\ncovey-health\n")
+        #expect(String(decoding: try FileSystem.read(file), as: UTF8.self) == "root\ncovey-health\n")
         backend.process = 4711
         keeper.cluster("main").admission.open(try keeper.ledger("main"))
-        #expect(KeyFile.exists(file), "it is not there yet")
+        #expect(FileSystem.exists(file), "it is not there yet")
         ledger.state = .active
         _ = try write(ledger)
-        #expect(KeyFile.exists(file), "an agent that is killed here")
+        #expect(FileSystem.exists(file), "an agent that is killed here")
         keeper.cluster("main").admission.open(try keeper.ledger("main"))
-        #expect(!KeyFile.exists(file), "opens it when it looks around")
+        #expect(!FileSystem.exists(file), "opens it when it looks around")
         #expect(try !render().contains("client-admission-file"))
         #expect(try !keeper.observe("main").needsRestart, "a running server sees for itself that it may open")
     }
@@ -353,11 +354,11 @@ final class RememberingBackend: ServiceBackend {
         func render() throws -> AgentPB.StepResponse {
             try keeper.render(AgentPB.RenderRequest(header: header("a", 1), inventory: Self.text, host: "kv1"))
         }
-        try KeyFile.makeFolder(folder + "/var/lib/covey/main/member/snap")
-        try KeyFile.write([], to: folder + "/var/lib/covey/main/member/snap/db", mode: 0o600)
+        try FileSystem.makeDirectories(folder + "/var/lib/covey/main/member/snap")
+        try FileSystem.write([], to: folder + "/var/lib/covey/main/member/snap/db", mode: 0o600)
         #expect(code { try render() } == .failedPrecondition)
         #expect(try keeper.observe("main").engine == "etcd")
-        try KeyFile.write([], to: folder + "/var/lib/covey/main/member/covey.json", mode: 0o600)
+        try FileSystem.write([], to: folder + "/var/lib/covey/main/member/covey.json", mode: 0o600)
         #expect(try render().isChanged)
     }
 

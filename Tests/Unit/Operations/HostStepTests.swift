@@ -29,7 +29,7 @@ private struct Remember: HostOrder {
 
 private func file(_ host: HostKeeper, _ cluster: String) -> String { host.folders.records(cluster) + "/word" }
 private func read(_ host: HostKeeper, _ cluster: String) -> String {
-    (try? KeyFile.read(file(host, cluster)).bytes).map { String(decoding: $0, as: UTF8.self) } ?? ""
+    (try? FileSystem.read(file(host, cluster))).map { String(decoding: $0, as: UTF8.self) } ?? ""
 }
 
 private struct RememberStep: OrderedStep, HostStep {
@@ -42,8 +42,8 @@ private struct RememberStep: OrderedStep, HostStep {
 
     func look() -> String? { read(host, order.cluster) == order.wanted().word ? "known" : nil }
     func act() throws(GRPCStatus) -> String {
-        try host.perform { () throws(PKIError) in
-            try KeyFile.write(Array(order.wanted().word.utf8), to: file(host, order.cluster), mode: 0o600)
+        try host.perform { () throws(SystemError) in
+            try FileSystem.write(Array(order.wanted().word.utf8), to: file(host, order.cluster), mode: 0o600)
         }
         return "learnt \(order.wanted().word)"
     }
@@ -69,7 +69,7 @@ private struct LongRememberStep: OrderedStep, LongHostStep {
         return Array(plan.utf8)
     }
     func finish(_ product: [UInt8]) throws(GRPCStatus) -> String {
-        try host.perform { () throws(PKIError) in try KeyFile.write(product, to: file(host, order.cluster), mode: 0o600) }
+        try host.perform { () throws(SystemError) in try FileSystem.write(product, to: file(host, order.cluster), mode: 0o600) }
         return "learnt"
     }
 }

@@ -171,14 +171,14 @@ import Testing
         #expect(after.notAfter == time.now + 30 * Self.day && Hexadecimal.encode(after.serial) == proof.serials["server"])
         #expect(after.isValid(forHost: "10.0.0.2") && !after.isValid(forHost: "10.0.0.1"))
         let newKey = kv2.folders.tls("main") + "/server.key"
-        #expect(try !PrivateKey.load(newKey).matches(oldKey) && KeyFile.read(newKey).mode & 0o777 == 0o600)
+        #expect(try !PrivateKey.load(newKey).matches(oldKey) && FileSystem.readWithMode(newKey).mode & 0o777 == 0o600)
         try kv2.cluster("main").certificates.endRenewal(proof, "test", failure: nil)
         #expect(kv2.cluster("main").certificates.openProof() == nil && kv2.cluster("main").certificates.renewalOrder() == nil)
         let folder = kv2.folders.configuration("main")
         #expect(try Certificate.load("\(folder)/\(old)/server.crt")[0].serial == before.serial)
         time.now += Self.day + 1
         kv2.cluster("main").generations.removeOld()
-        #expect(!KeyFile.exists("\(folder)/\(old)") && KeyFile.exists("\(folder)/\(proof.new)"))
+        #expect(!FileSystem.exists("\(folder)/\(old)") && FileSystem.exists("\(folder)/\(proof.new)"))
     }
 
     @Test func `certificates that the ports do not serve are rolled back, also after an agent crash`() throws {
@@ -233,13 +233,13 @@ import Testing
 
     @Test func `an intermediate CA key stays on its host, and is deleted when the operator removes the CA`() throws {
         let key = kv1.folders.authorities("main") + "/client.key"
-        #expect(try KeyFile.read(key).mode & 0o777 == 0o600)
+        #expect(try FileSystem.readWithMode(key).mode & 0o777 == 0o600)
         #expect(try !PrivateKey.load(key).matches(authorities.clients.key), "the operator's key stays with the operator")
         #expect(try kv1.observe("main").authorities.map(\.name) == ["client", "peer", "agent"])
         try operation(kv1, 5) { header in
             _ = try kv1.installAuthority(AgentPB.InstallAuthorityRequest(header: header, role: "client"))
         }
-        #expect(!KeyFile.exists(key))
+        #expect(!FileSystem.exists(key))
         let good = try request("server", commonName: "kv2")
         #expect(refusal { try issue([good]) }?.message.contains("covey ca distribute") == true)
     }
@@ -348,7 +348,7 @@ import Testing
         let chain = try Certificate.load(kv2.folders.certificate)
         #expect(chain.count == 2 && chain[0].commonName == "agent:kv2" && chain[0].isValid(forHost: "10.0.0.2"))
         #expect(chain[0].notAfter == time.now + Self.year && Hexadecimal.encode(chain[0].serial) == serial && proven == serial)
-        #expect(try !PrivateKey.load(kv2.folders.key).matches(before) && KeyFile.read(kv2.folders.key).mode & 0o777 == 0o600)
+        #expect(try !PrivateKey.load(kv2.folders.key).matches(before) && FileSystem.readWithMode(kv2.folders.key).mode & 0o777 == 0o600)
         #expect(kv2.identity.state().problem == nil && kv2.identity.order() == nil)
         #expect(try PrivateKey.load(kv2.folders.previousKey).matches(before), "kept for a day")
         #expect(try kv2.observe("main").agentCertificate?.serial == serial)
@@ -388,21 +388,21 @@ import Testing
     @Test func `a crash between replacing key and certificate is repaired before the agent serves`() throws {
         try enroll(kv2)
         kv2.identityProof = { _, _, _ in nil }
-        let old = try KeyFile.read(kv2.folders.certificate).bytes
+        let old = try FileSystem.read(kv2.folders.certificate)
         let serial = try renewIdentity()
         let folders = kv2.folders
         // The key was renamed, the certificate not yet.
-        try KeyFile.write(try KeyFile.read(folders.certificate).bytes, to: folders.nextCertificate, mode: 0o644)
-        try KeyFile.write(old, to: folders.certificate, mode: 0o644)
+        try FileSystem.write(try FileSystem.read(folders.certificate), to: folders.nextCertificate, mode: 0o644)
+        try FileSystem.write(old, to: folders.certificate, mode: 0o644)
         #expect(kv2.identity.state().problem != nil)
         folders.mendIdentity()
         #expect(kv2.identity.state().problem == nil && kv2.identity.state().certificate.map { Hexadecimal.encode($0.serial) } == serial)
         // While enrolling, the other way round.
-        let own = try KeyFile.read(folders.key).bytes
-        try KeyFile.write(own, to: folders.pendingKey, mode: 0o600)
-        try KeyFile.write(try PrivateKey.generate().pem, to: folders.key, mode: 0o600)
+        let own = try FileSystem.read(folders.key)
+        try FileSystem.write(own, to: folders.pendingKey, mode: 0o600)
+        try FileSystem.write(try PrivateKey.generate().pem, to: folders.key, mode: 0o600)
         folders.mendIdentity()
-        #expect(kv2.identity.state().problem == nil && !KeyFile.exists(folders.pendingKey))
+        #expect(kv2.identity.state().problem == nil && !FileSystem.exists(folders.pendingKey))
     }
 
     @Test func `an expired agent certificate is not renewed, and the remedy is reported`() throws {

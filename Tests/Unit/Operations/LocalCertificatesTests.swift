@@ -3,6 +3,7 @@
 import Crypto
 import Inventory
 import InventorySupport
+import Linux
 import Primitives
 import TestSupport
 import Testing
@@ -40,7 +41,7 @@ import Testing
                 folder.pki + "/client-ca.key", folder.tls("m1") + "/server.key", folder.tls("m1") + "/peer.key",
                 folder.client + "/client.key",
             ] {
-                #expect(try KeyFile.read(key).mode & 0o777 == 0o600, "\(key)")
+                #expect(try FileSystem.readWithMode(key).mode & 0o777 == 0o600, "\(key)")
             }
             let shown = try #require(try Certificate.load(folder.tls("m2") + "/server.crt").first)
             #expect(shown.issuer == client.subject && shown.isValid(forHost: "127.0.0.1") && shown.isValid(forHost: "localhost"))
@@ -72,7 +73,7 @@ import Testing
     @Test func `a mismatched key is replaced together with its certificate`() throws {
         try withFolder { folder in
             _ = try made(folder)
-            try KeyFile.write(try PrivateKey.generate().pem, to: folder.tls("m3") + "/peer.key", mode: 0o600)
+            try FileSystem.write(try PrivateKey.generate().pem, to: folder.tls("m3") + "/peer.key", mode: 0o600)
             #expect(try made(folder) == ["issued the peer certificate of m3 (the old one cannot be read), valid 30d"])
         }
     }

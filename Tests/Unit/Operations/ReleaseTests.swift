@@ -19,8 +19,8 @@ import Testing
 /// A program that reports its version.
 private func program(_ folder: String, _ version: String = "1.2.3", padding: String = "") throws -> String {
     let path = "\(folder)/covey-\(version)-\(padding.count)"
-    try KeyFile.makeFolder(folder)
-    try KeyFile.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n# \(padding)\n".utf8), to: path, mode: 0o755)
+    try FileSystem.makeDirectories(folder)
+    try FileSystem.write(Array("#!/bin/sh\necho 'covey \(version) (etcd API 3.6.0)'\n# \(padding)\n".utf8), to: path, mode: 0o755)
     return path
 }
 
@@ -70,9 +70,9 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let folder = temporaryFolder("openssl")
         let key = try PrivateKey.generate(.ed25519)
         let bytes = Array(good.text.utf8)
-        try KeyFile.write(key.publicPEM, to: folder + "/key.pem", mode: 0o600)
-        try KeyFile.write(bytes, to: folder + "/text", mode: 0o600)
-        try KeyFile.write(try DetachedSignature.make(key, bytes), to: folder + "/sig", mode: 0o600)
+        try FileSystem.write(key.publicPEM, to: folder + "/key.pem", mode: 0o600)
+        try FileSystem.write(bytes, to: folder + "/text", mode: 0o600)
+        try FileSystem.write(try DetachedSignature.make(key, bytes), to: folder + "/sig", mode: 0o600)
         let words = ["pkeyutl", "-verify", "-pubin", "-inkey", "key.pem", "-rawin", "-in", "text", "-sigfile", "sig"]
         let result = Subprocess.run("/bin/sh", ["-c", "cd \(folder) && openssl \(words.joined(separator: " "))"])
         #expect(result.status == 0, "\(result.output)")
@@ -87,7 +87,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
 
     private func send(_ path: String, _ store: SlotStore) throws -> ArtifactManifest {
         let manifest = try manifest(path)
-        let bytes = try KeyFile.read(path).bytes
+        let bytes = try FileSystem.read(path)
         var received = try store.begin(manifest, [])
         while received < manifest.size {
             received = try store.append(manifest.sha256, at: received, Array(bytes.dropFirst(Int(received)).prefix(10)))
@@ -122,7 +122,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         var manifest = try manifest(path)
         manifest.version = "9.9.9"
         _ = try store.begin(manifest, [])
-        _ = try store.append(manifest.sha256, at: 0, try KeyFile.read(path).bytes)
+        _ = try store.append(manifest.sha256, at: 0, try FileSystem.read(path))
         let failure = #expect(throws: SlotFailure.self) { try store.install(manifest.sha256, signer: "", now: 5) { _ in } }
         #expect(failure?.description.contains("it reports covey 1.2.3") == true)
     }
@@ -160,9 +160,9 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let path = try program(folder)
         let manifest = try send(path, store)
         let slot = try store.install(manifest.sha256, signer: "", now: 5) { _ in }
-        var bytes = try KeyFile.read(path).bytes
+        var bytes = try FileSystem.read(path)
         bytes[bytes.count - 2] ^= 1
-        try KeyFile.write(bytes, to: store.path(slot), mode: 0o755)
+        try FileSystem.write(bytes, to: store.path(slot), mode: 0o755)
         let failure = #expect(throws: SlotFailure.self) { try store.check(slot) }
         #expect(failure?.description.contains("was modified") == true)
         unlink(store.path(slot))
@@ -177,7 +177,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         let oldest = try #require(store.all().last)
         let removed = store.clean(inUse: [oldest.name], now: 100)
         #expect(removed.count == 3 && store.all().map(\.manifest.version) == ["1.0.7", "1.0.6", "1.0.5", "1.0.1"])
-        #expect(Folder.names(in: store.folder).allSatisfy { !$0.hasPrefix(".") })
+        #expect(FileSystem.namesIfReadable(in: store.folder).allSatisfy { !$0.hasPrefix(".") })
         #expect(store.clean(inUse: [oldest.name], now: 100).isEmpty)
     }
 }
@@ -246,7 +246,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
             #expect(message.contains("ARTIFACT: ") && message.contains(text), "\(what): \(message)")
             try end(epoch)
         }
-        #expect(!KeyFile.exists(keeper.folders.versions), "nothing was taken")
+        #expect(!FileSystem.exists(keeper.folders.versions), "nothing was taken")
         try claim(90, "allowUnsigned: true")
         var foreign = manifest
         foreign.platform = "linux/riscv64"
@@ -259,11 +259,11 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
 
     @Test func `keys on the host are trusted too, and an invalid key file is reported`() throws {
         let manifest = try OperatorArtifact.describe(try program(folder + "/made"))
-        try KeyFile.makeFolder(keeper.folders.releaseKeys)
-        try KeyFile.write(Array("rubbish\n".utf8), to: keeper.folders.releaseKeys + "/b.pub", mode: 0o644)
+        try FileSystem.makeDirectories(keeper.folders.releaseKeys)
+        try FileSystem.write(Array("rubbish\n".utf8), to: keeper.folders.releaseKeys + "/b.pub", mode: 0o644)
         try claim(1, "signer: release")
         #expect(refusal { try offer(1, manifest, try sign(manifest)) }.contains("b.pub"))
-        try KeyFile.write(key.publicPEM, to: keeper.folders.releaseKeys + "/release.pem", mode: 0o644)
+        try FileSystem.write(key.publicPEM, to: keeper.folders.releaseKeys + "/release.pem", mode: 0o644)
         #expect(try offer(1, manifest, try sign(manifest)).slot.isEmpty)
     }
 
@@ -273,7 +273,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         if offered.slot.isEmpty {
             _ = try keeper.uploadArtifact(
                 AgentPB.UploadArtifactRequest(
-                    header: header(epoch), sha256: manifest.sha256, offset: offered.received, data: try KeyFile.read(path).bytes))
+                    header: header(epoch), sha256: manifest.sha256, offset: offered.received, data: try FileSystem.read(path)))
         }
         return try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(epoch), sha256: manifest.sha256)).slot
     }
@@ -294,7 +294,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         #expect(keeper.linkTarget(keeper.folders.previousProgram("main")).contains(a))
         #expect(throws: GRPCStatus.self) { try activate(1, "../../../bin") }
         let slot = try #require(keeper.slots.slot(a))
-        try KeyFile.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
         #expect(refusal { try activate(1, a) }.contains("was modified"))
         #expect(keeper.cluster("main").program.activeSlot() == b)
         #expect(try activate(1, "").isChanged)
@@ -328,7 +328,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         _ = try activate(1, name)
         try keeper.cluster("main").program.guardProgram()
         let slot = try #require(keeper.slots.slot(name))
-        try KeyFile.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
+        try FileSystem.write([UInt8](repeating: 0x20, count: Int(slot.manifest.size)), to: keeper.slots.path(slot), mode: 0o755)
         #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("was modified"))
         try keeper.pointLink(keeper.folders.program("main"), to: "/bin/true")
         #expect(refusal { try keeper.cluster("main").program.guardProgram() }.contains("not an installed release"))
@@ -345,7 +345,7 @@ private func program(_ folder: String, _ version: String = "1.2.3", padding: Str
         #expect(try !keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).isChanged)
         // Packages replace files; what is in the slot stays as it was.
         let path = keeper.packageProgram
-        try KeyFile.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
+        try FileSystem.write(Array("#!/bin/sh\necho 'covey 2.1.0 (x)'\n".utf8), to: path, mode: 0o755)
         try keeper.slots.check(try #require(keeper.slots.slot(slot)))
         #expect(try keeper.installSlot(AgentPB.InstallSlotRequest(header: header(1))).slot.hasPrefix("2.1.0-"))
         var seen = AgentPB.ObserveResponse()

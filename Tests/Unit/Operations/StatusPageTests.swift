@@ -250,11 +250,11 @@ import Transport
         let points = try (0..<5_000).map { try #require(ClusterPace(["kv1": Self.pace], time: now - Int64(4_999 - $0) * 20)) }
         for point in points { file.add(point) }
         #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown)))
-        var bytes = try KeyFile.read(file.path).bytes
+        var bytes = try FileSystem.read(file.path)
         #expect(bytes.count == 86_400 / 20 * ClusterPace.recordBytes, "it does not grow")
         let place = Int(now / 20 % (86_400 / 20)) * ClusterPace.recordBytes
         bytes[place + 5] ^= 1
-        try KeyFile.write(bytes, to: file.path, mode: 0o600)
+        try FileSystem.write(bytes, to: file.path, mode: 0o600)
         #expect(file.read(now: now) == Array(points.suffix(PaceFile.pointsShown).dropLast()))
     }
 }

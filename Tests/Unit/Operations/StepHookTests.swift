@@ -25,7 +25,7 @@ import Testing
 
     private func script(_ text: String) throws -> String {
         let path = "\(base)/hook"
-        try KeyFile.write(Array("#!/bin/sh\n\(text)\n".utf8), to: path, mode: 0o755)
+        try FileSystem.write(Array("#!/bin/sh\n\(text)\n".utf8), to: path, mode: 0o755)
         return path
     }
 
@@ -36,7 +36,7 @@ import Testing
         await #expect(throws: FleetFailure.self) {
             try await progress.run("restart kv2", "follower") { () async throws(FleetFailure) in throw FleetFailure(text: "no \"luck\"") }
         }
-        let told = try KeyFile.read(base + "/told").bytes.split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
+        let told = try FileSystem.read(base + "/told").split(separator: 0x0a).map { try JSONValue(parsing: Array($0)) }
         let words = told.map { one in
             [one["hook"], one["cluster"], one["operation"], one["step"]].map { $0?.string ?? "-" }
                 + [one["number"], one["count"]].map { $0?.int64.map(String.init) ?? "-" } + [one["failure"]?.string ?? "-"]

@@ -1,5 +1,6 @@
 import Crypto
 import Glibc
+import Linux
 import TestSupport
 import Testing
 
@@ -36,11 +37,11 @@ import Testing
 
     @Test func `a torn last line is truncated at any offset, and the journal continues`() throws {
         try write()
-        let whole = try KeyFile.read(path).bytes
+        let whole = try FileSystem.read(path)
         let lines = whole.split(separator: 0x0a)
         let keep = lines[0].count + lines[1].count + 2
         for length in keep..<whole.count {
-            try KeyFile.write(Array(whole.prefix(length)), to: path, mode: 0o600)
+            try FileSystem.write(Array(whole.prefix(length)), to: path, mode: 0o600)
             var journal = try StepJournal(path)
             #expect(journal.damage == nil && journal.open.isEmpty, "cut at \(length)")
             try journal.append(record("render", .intent), at: 4)
@@ -50,13 +51,13 @@ import Testing
 
     @Test func `a changed byte and a missing line are reported as damage`() throws {
         try write()
-        let whole = try KeyFile.read(path).bytes
+        let whole = try FileSystem.read(path)
         var changed = whole
         changed[20] ^= 1
-        try KeyFile.write(changed, to: path, mode: 0o600)
+        try FileSystem.write(changed, to: path, mode: 0o600)
         #expect(try StepJournal(path).damage != nil)
         let lines = whole.split(separator: 0x0a)
-        try KeyFile.write(Array(lines[0]) + [0x0a] + Array(lines[2]) + [0x0a], to: path, mode: 0o600)
+        try FileSystem.write(Array(lines[0]) + [0x0a] + Array(lines[2]) + [0x0a], to: path, mode: 0o600)
         #expect(try StepJournal(path).damage != nil)
     }
 }

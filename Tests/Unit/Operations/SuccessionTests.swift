@@ -34,8 +34,8 @@ import Testing
         let profile = CertificateProfile(
             commonName: name, organizations: ["main"], usages: [.client], now: now, validitySeconds: 86_400)
         let leaf = try (issuer ?? authority).issue(profile, for: key)
-        try KeyFile.write(key.pem, to: folder + "/own.key", mode: 0o600)
-        try KeyFile.write(leaf.pem, to: folder + "/own.crt", mode: 0o644)
+        try FileSystem.write(key.pem, to: folder + "/own.key", mode: 0o600)
+        try FileSystem.write(leaf.pem, to: folder + "/own.crt", mode: 0o644)
         return try Succession.replaced(
             "main-1", by: "main-2", cluster: "main", at: now + 60,
             Credentials(trustedCA: "", certificate: folder + "/own.crt", key: folder + "/own.key"))
@@ -87,8 +87,8 @@ import Testing
         let keeper = HostKeeper(
             AgentFolders(root: temporaryFolder("place")), HostRecord(name: "kv1", address: "10.0.0.1", port: 2378), RememberingBackend())
         let storage = isLogElsewhere ? "  storage: {walDir: /fast/main}\n" : ""
-        try KeyFile.makeFolder(keeper.folders.configuration("main"))
-        try KeyFile.write(
+        try FileSystem.makeDirectories(keeper.folders.configuration("main"))
+        try FileSystem.write(
             Array("metadata: {name: main}\nspec:\n\(storage)  hosts: {kv1: 10.0.0.1}\n".utf8), to: keeper.folders.inventory("main"),
             mode: 0o644)
         let operation = AgentPB.Operation(id: "r", kind: "recover", epoch: 1)
@@ -99,9 +99,9 @@ import Testing
     }
 
     private func makeLog(_ folder: String, _ member: UInt64) throws {
-        try KeyFile.makeFolder(folder)
+        try FileSystem.makeDirectories(folder)
         let identity = LogIdentity(member: MemberID(member), cluster: ClusterID(9))
-        try KeyFile.write(WALEncoder.opening(identity), to: folder + "/\(SegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
+        try FileSystem.write(WALEncoder.opening(identity), to: folder + "/\(SegmentName(sequence: 0, firstIndex: 0))", mode: 0o600)
     }
 
     private func put(_ keeper: HostKeeper) throws(GRPCStatus) -> OrderAnswer {
@@ -112,9 +112,9 @@ import Testing
     func `staged data is activated once, after the old data is quarantined`(isLogElsewhere: Bool) throws {
         let (keeper, places) = try host(isLogElsewhere: isLogElsewhere)
         #expect(throws: GRPCStatus.self) { try put(keeper) }
-        try KeyFile.makeFolder(places.foundedMember)
+        try FileSystem.makeDirectories(places.foundedMember)
         try makeLog(places.foundedLog ?? places.foundedMember + "/wal", 7)
-        try KeyFile.makeFolder(places.member)
+        try FileSystem.makeDirectories(places.member)
         #expect(throws: GRPCStatus(.failedPrecondition, "the old data on kv1 has not been quarantined yet")) { try put(keeper) }
         try keeper.move(places.member, to: places.data + "/aside")
         #expect(try put(keeper).isChanged)
@@ -127,7 +127,7 @@ import Testing
 
     @Test func `activation resumes after a crash between moving the data and the WAL`() throws {
         let (keeper, places) = try host(isLogElsewhere: true)
-        try KeyFile.makeFolder(places.member)
+        try FileSystem.makeDirectories(places.member)
         try makeLog(try #require(places.foundedLog), 7)
         #expect(places.isHalfInPlace(Self.order) && !places.isInPlace(Self.order))
         #expect(try put(keeper).isChanged)
@@ -136,10 +136,10 @@ import Testing
 
     @Test func `staged data of another attempt is discarded`() throws {
         let (keeper, places) = try host(isLogElsewhere: false)
-        try KeyFile.makeFolder(places.foundedMember)
+        try FileSystem.makeDirectories(places.foundedMember)
         try makeLog(places.foundedMember + "/wal", 8)
         #expect(!places.isMade(Self.order))
         let left = try keeper.carryOut(LeaveDataStep.self, Ordered(LeaveData(Self.order), header: header), by: "operator")
-        #expect(left.evidence == "the staged data was moved aside" && !KeyFile.exists(places.founded))
+        #expect(left.evidence == "the staged data was moved aside" && !FileSystem.exists(places.founded))
     }
 }

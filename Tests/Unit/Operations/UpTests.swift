@@ -3,6 +3,7 @@
 import Crypto
 import Glibc
 import JSON
+import Linux
 import TestSupport
 import Testing
 
@@ -21,7 +22,7 @@ import Testing
                 "    m\(i + 1): {address: 127.0.0.1, client: \(ports[3 * i]), peer: \(ports[3 * i + 1]), metrics: \(ports[3 * i + 2])}\n"
             }
             let text = "metadata: {name: t}\nspec:\n  supervisor: processes\n  server: {accessLog: writes}\n  hosts:\n" + hosts.joined()
-            try KeyFile.write(Array(text.utf8), to: file, mode: 0o600)
+            try FileSystem.write(Array(text.utf8), to: file, mode: 0o600)
         }
 
         deinit { _ = Subprocess.run("/bin/rm", ["-rf", folder]) }
@@ -133,8 +134,8 @@ import Testing
     @Test func `a CA key without its certificate is replaced only before members have data`() throws {
         let place = try Workplace(voters: 1)
         let pki = place.state + "/t/pki"
-        try KeyFile.makeFolder(pki)
-        try KeyFile.write(PrivateKey.generate().pem, to: pki + "/client-ca.key", mode: 0o600)
+        try FileSystem.makeDirectories(pki)
+        try FileSystem.write(PrivateKey.generate().pem, to: pki + "/client-ca.key", mode: 0o600)
         let first = place.up()
         try #require(first.tells("ready after"), "\(first.events)")
         #expect(first.end("INT") == 0)
@@ -173,7 +174,7 @@ import Testing
         try #require(bound == 0 && listen(listener, 1) == 0)
         let result = place.covey("up", place.file, "--state-dir", place.state)
         #expect(result.status == 3 && result.output.contains("m1 cannot listen on client port \(place.clientPorts[0])"), "\(result.output)")
-        #expect(!KeyFile.exists(place.state + "/t/ledger.json"))
+        #expect(!FileSystem.exists(place.state + "/t/ledger.json"))
     }
 
     @Test func `kubeadm gets no certificates without an existing cluster`() {
@@ -183,7 +184,7 @@ import Testing
         let result = Subprocess.run(
             RealTools.covey, ["kubeadm", "-f", inventory, "--state-dir", folder + "/state", "--output-dir", folder + "/out"])
         #expect(result.status == 1 && result.output.contains("there is no cluster"), "\(result.output)")
-        #expect(!KeyFile.exists(folder + "/state") && !KeyFile.exists(folder + "/out"))
+        #expect(!FileSystem.exists(folder + "/state") && !FileSystem.exists(folder + "/out"))
     }
 
     @Test func `an inventory for systemd, or an invalid one, is refused`() throws {

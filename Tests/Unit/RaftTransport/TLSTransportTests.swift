@@ -18,7 +18,7 @@ private struct Certificates {
     init(_ folder: String, _ name: String = "ca") throws {
         self.folder = folder
         authority = try CertificateAuthority.create(name: name, now: now, validitySeconds: 86400)
-        try KeyFile.write(authority.certificate.pem, to: "\(folder)/\(name).pem", mode: 0o600)
+        try FileSystem.write(authority.certificate.pem, to: "\(folder)/\(name).pem", mode: 0o600)
     }
 
     func issue(_ name: String, hosts: [String]) throws {
@@ -26,8 +26,8 @@ private struct Certificates {
         let certificate = try authority.issue(
             CertificateProfile(commonName: name, hosts: hosts, usages: [.server, .client], now: now, validitySeconds: 86400),
             for: key)
-        try KeyFile.write(key.pem, to: "\(folder)/\(name).key", mode: 0o600)
-        try KeyFile.write(certificate.pem, to: "\(folder)/\(name).pem", mode: 0o600)
+        try FileSystem.write(key.pem, to: "\(folder)/\(name).key", mode: 0o600)
+        try FileSystem.write(certificate.pem, to: "\(folder)/\(name).pem", mode: 0o600)
     }
 
     func server(_ name: String, change: (inout TLSConfiguration) -> Void = { _ in }) throws -> TLSContext {

@@ -1,5 +1,6 @@
 import Crypto
 import Glibc
+import Linux
 import TestSupport
 import Testing
 
@@ -16,7 +17,7 @@ import Testing
     }
 
     @Test func `only listed and local clients are admitted until the file is removed`() throws {
-        try KeyFile.write(Array("root\ncovey-health\n".utf8), to: file, mode: 0o644)
+        try FileSystem.write(Array("root\ncovey-health\n".utf8), to: file, mode: 0o644)
         let admission = ClientAdmission(file)
         for (name, remote, gets) in [
             ("root", "10.0.0.9", true), ("covey-health", "10.0.0.9", true), ("kube-apiserver-etcd-client", "10.0.0.9", false),
@@ -25,16 +26,16 @@ import Testing
             #expect(admission.admits(name, from: remote) == gets, "\(name ?? "nobody") from \(remote)")
         }
         #expect(!admission.isOpen)
-        try KeyFile.write([], to: file, mode: 0o644)
+        try FileSystem.write([], to: file, mode: 0o644)
         #expect(!admission.admits("root", from: "10.0.0.9"), "nobody is named")
         unlink(file)
         #expect(admission.admits("kube-apiserver-etcd-client", from: "10.0.0.9") && admission.isOpen)
-        try KeyFile.write([], to: file, mode: 0o644)
+        try FileSystem.write([], to: file, mode: 0o644)
         #expect(admission.admits(nil, from: "10.0.0.9"), "it is not closed again")
     }
 
     @Test func `a file that cannot be read keeps others out`() throws {
-        try KeyFile.makeFolder(file)
+        try FileSystem.makeDirectories(file)
         #expect(!ClientAdmission(file).admits("root", from: "10.0.0.9"))
     }
 }

@@ -134,8 +134,8 @@ import WAL
             log.append(term: 1, index: index, kind: 0, data: DiskLogTests.data(index, Int(index) * 7 % 900))
             try log.sync()
         }
-        let names = try Disk.names(in: place("wal")).filter { $0.hasSuffix(".wal") }
-        let last = try Disk.read(place("wal") + "/" + names[names.count - 1])
+        let names = try FileSystem.names(in: place("wal")).filter { $0.hasSuffix(".wal") }
+        let last = try FileSystem.read(place("wal") + "/" + names[names.count - 1], bytesMax: .max)
         #expect(last.count % 4096 == 0 && last.count >= options.segmentBytes)
         let ended = try #require(last.lastIndex { $0 != 0 })
         let written = DiskLogTests.data(200, 200 * 7 % 900)
@@ -274,7 +274,7 @@ import WAL
                 try log.sync()
             }
         }
-        let names = try Disk.names(in: place("wal")).filter { $0.hasSuffix(".wal") }
+        let names = try FileSystem.names(in: place("wal")).filter { $0.hasSuffix(".wal") }
         let last = place("wal/" + names.last!)
         let good = try read(last)
         var bad = good
@@ -321,11 +321,11 @@ import WAL
         try write(Array(try read(newest).dropLast()), newest)
         let found = try snap.newest()
         #expect(found.snapshot?.index == 80 && found.broken.count == 1)
-        #expect(Disk.exists(newest + ".broken"))
+        #expect(FileSystem.entryExists(newest + ".broken"))
         let removed = try snap.purge()
         #expect(removed.count == 3 + 3)
         #expect(try snap.names().map(\.index) == [80, 70, 60, 50, 40])
-        #expect(Disk.exists(snap.imagePath(40)) && !Disk.exists(snap.imagePath(30)))
+        #expect(FileSystem.entryExists(snap.imagePath(40)) && !FileSystem.entryExists(snap.imagePath(30)))
     }
 
     @Test func `an older release refuses a raised format with advice, and a format is never lowered`() throws {

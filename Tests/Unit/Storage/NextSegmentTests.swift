@@ -34,7 +34,7 @@ import WAL
         /// The preallocated files that have not become segments yet, with their sizes.
         var ahead: [Int] {
             get throws {
-                try Disk.names(in: place("wal")).filter { $0.hasSuffix(".tmp") }.map { try Disk.size(place("wal/" + $0)) }
+                try FileSystem.names(in: place("wal")).filter { $0.hasSuffix(".tmp") }.map { try FileSystem.size(place("wal/" + $0)) }
             }
         }
 
@@ -71,7 +71,7 @@ import WAL
             do {
                 try writer.writeSegments(1)
                 exit(2)
-            } catch LogError.disk(let error) where error.errno == ENOSPC {}
+            } catch LogError.disk(let error) where error.code == ENOSPC {}
             guard try writer.isWhole else { exit(3) }
         }
     }

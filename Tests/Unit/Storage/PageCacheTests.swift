@@ -28,7 +28,7 @@ import WAL
         // An in-memory file system cannot evict anything.
         let kept = keptPages(path)
         #expect(kept == 0 || kept == 245)
-        #expect(try Disk.read(path) == bytes)
+        #expect(try FileSystem.read(path, bytesMax: .max) == bytes)
     }
 
     @Test func `a clean shutdown counts only for the same boot and the same directory`() throws {
@@ -38,15 +38,15 @@ import WAL
         do {
             let lock = try directory.prepare()
             lock.leaveInOrder()
-            #expect(try Disk.read(directory.lockFile).isEmpty == false)
+            #expect(try FileSystem.read(directory.lockFile).isEmpty == false)
         }
-        let note = try Disk.read(directory.lockFile)
+        let note = try FileSystem.read(directory.lockFile)
         #expect(try directory.prepare().wasLeftInOrder)
         #expect(try !directory.prepare().wasLeftInOrder, "once")
 
         let copy = DataDirectory(place("copy"))
         _ = try copy.prepare()
-        try Disk.replace(copy.lockFile, with: note)
+        try FileSystem.replace(copy.lockFile, with: note)
         #expect(try !copy.prepare().wasLeftInOrder)
     }
 

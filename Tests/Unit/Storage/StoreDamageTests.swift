@@ -2,6 +2,7 @@
 
 import Glibc
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import TestSupport
@@ -56,7 +57,7 @@ import WAL
     }
 
     private func place(of part: [UInt8]) throws -> Int? {
-        let content = try Disk.read(file)
+        let content = try FileSystem.read(file, bytesMax: .max)
         return content.indices.dropLast(part.count).first { content[$0] == part[0] && content[$0..<$0 + part.count].elementsEqual(part) }
     }
 
@@ -78,7 +79,7 @@ import WAL
         let seed = try #require(UInt64(RealTools.seed))
         var random = SeededRandom(seed: seed)
         try fill(&random)
-        let size = try Disk.size(file)
+        let size = try FileSystem.size(file)
         let good = try content().records
         var found = 0
         for _ in 0..<Effort.count(1000, quickly: 100) {

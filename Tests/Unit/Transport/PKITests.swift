@@ -4,6 +4,7 @@
 import Crypto
 import Digest
 import Glibc
+import Linux
 import Primitives
 import TestSupport
 import Testing
@@ -94,8 +95,8 @@ struct PKITests {
         #expect(certificate.dnsNames == ["localhost"] && certificate.ipAddresses == [[127, 0, 0, 1]])
         #expect(certificate.publicKey.algorithm == "ECDSA P-521")
         #expect(certificate.notAfter == folder.now + 2 * 365 * 24 * 3600)
-        #expect(try KeyFile.read(files.key).mode & 0o777 == 0o600)
-        #expect(try KeyFile.read(files.certificate).mode & 0o777 == 0o644)
+        #expect(try FileSystem.readWithMode(files.key).mode & 0o777 == 0o600)
+        #expect(try FileSystem.readWithMode(files.certificate).mode & 0o777 == 0o644)
         var status = stat()
         stat(place, &status)
         #expect(status.st_mode & 0o777 == 0o700)

@@ -2,6 +2,7 @@
 
 import Crypto
 import Glibc
+import Linux
 import Primitives
 import TLS
 import TestSupport
@@ -33,7 +34,7 @@ final class CertificateFolder {
     func file(_ name: String) -> String { path + "/" + name }
 
     func write(_ name: String, _ bytes: [UInt8], mode: UInt32 = 0o600) throws {
-        try KeyFile.write(bytes, to: file(name), mode: mode)
+        try FileSystem.write(bytes, to: file(name), mode: mode)
     }
 
     func authority(_ name: String = "ca") throws -> CertificateAuthority {

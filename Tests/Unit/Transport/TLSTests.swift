@@ -3,6 +3,7 @@
 
 import Crypto
 import Glibc
+import Linux
 import Primitives
 import TLS
 import TestSupport
@@ -369,7 +370,7 @@ struct TLSTests {
         #expect(shown() == old.serial)
         #expect(events.all.count == 1, "reported once: \(events.all)")
         guard case .files(.mismatch)? = context.reloadFailure else { Issue.record("\(events.all)"); return }
-        try folder.write("server.key", try KeyFile.read(folder.file("renewed.key")).bytes)
+        try folder.write("server.key", try FileSystem.read(folder.file("renewed.key")))
         #expect(shown() == renewed.serial)
         #expect(context.reloads == 1 && context.reloadFailure == nil)
         #expect(context.certificate?.serial == renewed.serial)
@@ -413,7 +414,7 @@ struct TLSTests {
         try folder.write("empty.pem", [])
         try folder.write("text.pem", Array("hello\n".utf8))
         try folder.write("broken.pem", Array("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n".utf8))
-        try folder.write("open.key", try KeyFile.read(folder.file("server.key")).bytes, mode: 0o644)
+        try folder.write("open.key", try FileSystem.read(folder.file("server.key")), mode: 0o644)
         func failure(_ change: (inout TLSConfiguration) -> Void) -> TLSError? {
             var configuration = folder.server()
             change(&configuration)

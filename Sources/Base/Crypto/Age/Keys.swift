@@ -1,6 +1,7 @@
 // X25519 keys in the format of `age`: public keys (recipients) encrypt, and secret keys (identities) decrypt.
 
 import COpenSSL
+import Linux
 import Primitives
 
 /// A public key: `age1...`.
@@ -59,8 +60,8 @@ package struct AgeIdentity: Sendable, CustomStringConvertible {
 
     /// Reads all keys in a file of `age-keygen`.
     package static func load(_ path: String) throws(FileProblem) -> [AgeIdentity] {
-        let file: KeyFile.Contents
-        do throws(PKIError) { file = try KeyFile.read(path) } catch { throw .unreadable(error) }
+        let file: FileSystem.Contents
+        do throws(PKIError) { file = try PKIFile.readWithMode(path) } catch { throw .unreadable(error) }
         if file.mode & 0o077 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
         let keys: [[UInt8]]
         do throws(IdentityText.BadLine) {

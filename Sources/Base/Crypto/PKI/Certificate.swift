@@ -37,7 +37,7 @@ import Primitives
     }
 
     package static func load(_ path: String) throws(PKIError) -> [Certificate] {
-        try chain(pem: try KeyFile.read(path).bytes, source: path)
+        try chain(pem: try PKIFile.read(path), source: path)
     }
 
     package convenience init(der: [UInt8]) throws(PKIError) {

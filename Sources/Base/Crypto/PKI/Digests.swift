@@ -34,7 +34,3 @@ package enum SecureRandom {
 
     package static func uint64() -> UInt64 { bytes(8).reduce(0) { $0 << 8 | UInt64($1) } }
 }
-
-enum Hex {
-    static func random(_ count: Int) -> String { Hexadecimal.encode(SecureRandom.bytes(count)) }
-}

@@ -63,7 +63,7 @@ import Primitives
 
     /// Reads a file. With `mustBePrivate`, a file that every user can read is refused.
     package static func load(_ path: String, mustBePrivate: Bool = false) throws(PKIError) -> PrivateKey {
-        let file = try KeyFile.read(path)
+        let file = try PKIFile.readWithMode(path)
         if mustBePrivate && file.mode & 0o004 != 0 { throw .openToOthers(path: path, mode: file.mode & 0o777) }
         return try PrivateKey(pem: file.bytes, source: path)
     }

@@ -1,5 +1,6 @@
 // The certificates for --auto-tls and --peer-auto-tls. They are created once, inside the data directory, and then reused.
 
+import Linux
 import Primitives
 
 package struct SelfSignedFiles: Equatable, Sendable {
@@ -15,11 +16,11 @@ package struct SelfSignedFiles: Equatable, Sendable {
         in folder: String, hosts: [String], years: UInt, isPeer: Bool, now: Int64
     ) throws(PKIError) -> SelfSignedFiles {
         let files = SelfSignedFiles(certificate: folder + "/cert.pem", key: folder + "/key.pem")
-        if KeyFile.exists(files.certificate) && KeyFile.exists(files.key) { return files }
+        if FileSystem.exists(files.certificate) && FileSystem.exists(files.key) { return files }
         guard years > 0 else {
             throw .library(what: "selfSignedCertValidity is invalid", reason: "it should be greater than 0")
         }
-        try KeyFile.makeFolder(folder)
+        try PKIFile.makeDirectories(folder)
         let key = try PrivateKey.generate(.p521)
         // Members also present this certificate when they connect to peers, so it must be valid for both roles.
         var profile = CertificateProfile(
@@ -28,8 +29,8 @@ package struct SelfSignedFiles: Equatable, Sendable {
         profile.notBefore = now
         let certificate = try Certificate.selfSigned(profile, key)
         // The key is written first. After a crash between the two writes, both files are regenerated.
-        try KeyFile.write(key.pem, to: files.key, mode: 0o600)
-        try KeyFile.write(certificate.pem, to: files.certificate, mode: 0o644)
+        try PKIFile.write(key.pem, to: files.key, mode: 0o600)
+        try PKIFile.write(certificate.pem, to: files.certificate, mode: 0o644)
         return files
     }
 

@@ -69,13 +69,13 @@ final class AgentProgram {
 
     private init(_ settings: Settings) throws {
         let folders = AgentFolders(root: settings.root)
-        guard KeyFile.exists(folders.hostFile) else {
+        guard FileSystem.exists(folders.hostFile) else {
             throw Refused(
                 description:
                     "this host is not enrolled (\(folders.hostFile) does not exist); on the operator's machine, run: covey enroll HOST"
             )
         }
-        guard let json = try? JSONValue(parsing: KeyFile.read(folders.hostFile).bytes), let host = HostRecord(json)
+        guard let json = try? JSONValue(parsing: FileSystem.read(folders.hostFile)), let host = HostRecord(json)
         else {
             throw Refused(description: "\(folders.hostFile) cannot be read; enroll this host again")
         }

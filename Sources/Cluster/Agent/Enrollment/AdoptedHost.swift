@@ -41,7 +41,7 @@ struct AdoptedHost {
 
     /// Servers, and not the gateways and proxies that are the same program.
     private func processes() -> [EtcdProcess] {
-        Folder.names(in: folders.root + "/proc").compactMap { Int32($0) }.sorted().compactMap(process)
+        FileSystem.namesIfReadable(in: folders.root + "/proc").compactMap { Int32($0) }.sorted().compactMap(process)
     }
 
     private func process(_ number: Int32) -> EtcdProcess? {
@@ -58,7 +58,7 @@ struct AdoptedHost {
         guard let path = found.filePath else { return found }
         // As the process sees it, which may be in a container.
         do {
-            found.file = try Self.settings(KeyFile.read(place + "/root" + path).bytes)
+            found.file = try Self.settings(FileSystem.read(place + "/root" + path))
         } catch { found.problem = "cannot read the etcd configuration file: \(error)" }
         return found
     }
@@ -90,11 +90,11 @@ struct AdoptedHost {
 
     /// Divided by zero bytes. What cannot be read is another user's, or has ended.
     private func texts(_ path: String) -> [String] {
-        ((try? KeyFile.read(path).bytes) ?? []).split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
+        ((try? FileSystem.read(path)) ?? []).split(separator: 0).map { String(decoding: $0, as: UTF8.self) }
     }
 
     private func lines(_ path: String) -> [String] {
-        ((try? KeyFile.read(path).bytes) ?? []).split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
+        ((try? FileSystem.read(path)) ?? []).split(separator: 10).map { String(decoding: $0, as: UTF8.self) }
     }
 
     // MARK: Preparing
@@ -105,11 +105,11 @@ struct AdoptedHost {
         else { throw Refused(description: "the prepare request is incomplete") }
         let place = folders.root + folder
         // The server's user passes through the first of them.
-        try KeyFile.makeFolder(folders.configuration(cluster), mode: 0o755)
+        try FileSystem.makeDirectories(folders.configuration(cluster), mode: 0o755)
         // A cluster without TLS has none.
-        if !files.isEmpty { try KeyFile.makeFolder(place, mode: 0o750) }
+        if !files.isEmpty { try FileSystem.makeDirectories(place, mode: 0o750) }
         for file in files {
-            guard let target = file.value.string, !file.name.contains("/"), KeyFile.exists(folders.root + target) else {
+            guard let target = file.value.string, !file.name.contains("/"), FileSystem.exists(folders.root + target) else {
                 throw Refused(description: "\(file.value.string ?? file.name) does not exist")
             }
             guard !["/home/", "/root/", "/tmp/", "/var/tmp/", "/run/user/"].contains(where: target.hasPrefix) else {
@@ -128,9 +128,9 @@ struct AdoptedHost {
         let others = data.filter { path in !usual.contains { (path + "/").hasPrefix($0) } }
         let path = "\(folders.root)/etc/systemd/system/covey-agent.service.d/40-data-\(cluster).conf"
         guard !others.isEmpty else { return }
-        try KeyFile.makeFolder(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
+        try FileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
         let text =
             "# Where the adopted member of cluster \(cluster) has its data.\n[Service]\nReadWritePaths=-\(others.joined(separator: " -"))\n"
-        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+        try FileSystem.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

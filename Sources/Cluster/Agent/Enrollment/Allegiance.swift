@@ -28,7 +28,7 @@ struct Allegiance {
 
     /// The authorities to which the host belongs: none if it was never enrolled, two while one replaces the other.
     private func all() throws(PKIError) -> [Certificate] {
-        KeyFile.exists(folders.authority) ? try Certificate.load(folders.authority) : []
+        FileSystem.exists(folders.authority) ? try Certificate.load(folders.authority) : []
     }
 
     private func current() throws(PKIError) -> Certificate? { try all().first }

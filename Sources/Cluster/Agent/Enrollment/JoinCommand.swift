@@ -47,23 +47,23 @@ struct JoinCommand {
     }
 
     func notePending(_ host: HostRecord) throws(PKIError) {
-        try KeyFile.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
+        try PKIFile.write(Array(host.json.text().utf8), to: pendingHost, mode: 0o644)
     }
 
     /// Makes a key, and returns the request to certify it, in PEM form.
     func prepare(_ name: String) throws -> String {
         guard isPlainName(name) else { throw Refused(description: "\"\(name)\" is not a valid name for a host") }
-        if let bytes = try? KeyFile.read(folders.hostFile).bytes, let json = try? JSONValue(parsing: bytes),
+        if let bytes = try? FileSystem.read(folders.hostFile), let json = try? JSONValue(parsing: bytes),
             let old = HostRecord(json), old.name != name, !isElsewhere(old.address)
         {
             throw Refused(
                 description: "this host is already enrolled as \(old.name), not \(name). Hosts cannot be renamed: use \(old.name) in the "
                     + "inventory")
         }
-        try KeyFile.makeFolder(folders.identity, mode: 0o755)
+        try FileSystem.makeDirectories(folders.identity, mode: 0o755)
         guard unsafe chmod(folders.identity, 0o700) == 0 else { throw SystemError("chmod", folders.identity) }
         let key = try PrivateKey.generate()
-        try KeyFile.write(key.pem, to: pendingKey, mode: 0o600)
+        try FileSystem.write(key.pem, to: pendingKey, mode: 0o600)
         let csr = try SigningRequest.create(key: key, commonName: "agent:\(name)")
         return String(decoding: csr.pem, as: UTF8.self)
     }
@@ -93,8 +93,8 @@ struct JoinCommand {
             throw Refused(description: "the certificate does not match the key generated on this host")
         }
         try Allegiance(folders).change(to: ca[0], release: release)
-        try KeyFile.write(authority, to: folders.authority, mode: 0o644)
-        try KeyFile.write(certificate, to: folders.certificate, mode: 0o644)
+        try FileSystem.write(authority, to: folders.authority, mode: 0o644)
+        try FileSystem.write(certificate, to: folders.certificate, mode: 0o644)
         for (from, to) in [(pendingKey, folders.key), (pendingHost, folders.hostFile)] {
             guard unsafe rename(from, to) == 0 else { throw SystemError("rename", from) }
         }

@@ -60,7 +60,7 @@ struct TokenJoin: Sendable {
             try Allegiance(folders).check(pin: AuthorityPin.of(authority), release: release)
             let request = try command.prepare(host)
             let trusted = folders.authority + ".pending"
-            try KeyFile.write(authority.pem, to: trusted, mode: 0o644)
+            try FileSystem.write(authority.pem, to: trusted, mode: 0o644)
             defer { unsafe unlink(trusted) }
             let answer: AgentPB.JoinResponse = try await ask(
                 .init(trustedCA: trusted, serverName: EnrolmentTokens.serverName), RPC.Enrolment.join,

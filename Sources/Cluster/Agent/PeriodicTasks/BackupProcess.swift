@@ -43,16 +43,16 @@ struct BackupProcess: RegularWork {
         let isBusy =
             operation?.state == "open" && operation?.kind != BackUpNow.name
             && keeper.now - (operation?.changed ?? 0) < Self.holdSecondsMax
-        if isBusy == KeyFile.exists(path) { return }
+        if isBusy == FileSystem.exists(path) { return }
         // Before the first run of the process there is no folder, and nothing to hold back.
-        if isBusy { try? KeyFile.write([], to: path, mode: 0o644) } else { unsafe unlink(path) }
+        if isBusy { try? FileSystem.write([], to: path, mode: 0o644) } else { unsafe unlink(path) }
     }
 
     func carryOut(_ order: Order) async {
         await service.host { keeper in
             // That process may not read the agent's own files, and an adopted member has none of ours. If this fails, it says so.
             if order.isWanted {
-                try? KeyFile.write(Array(keeper.host.name.utf8), to: keeper.folders.ownName(order.cluster), mode: 0o644)
+                try? FileSystem.write(Array(keeper.host.name.utf8), to: keeper.folders.ownName(order.cluster), mode: 0o644)
             }
             do throws(BackendError) { try keeper.backend.setTakesBackups(order.cluster, order.isWanted) } catch {
                 Output.error("covey agent: backups of \(order.cluster): \(error)\n")

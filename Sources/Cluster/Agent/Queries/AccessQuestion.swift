@@ -24,7 +24,7 @@ enum AccessQuestion: OrderedQuestion {
     private static func find(_ order: WhoChanged, of cluster: String, _ settings: String) -> AccessFinding {
         let place: String
         do {
-            guard case .text(let text)? = try YAMLNode.parse(KeyFile.read(settings).bytes)?["access-log"]?.scalar else {
+            guard case .text(let text)? = try YAMLNode.parse(FileSystem.read(settings))?["access-log"]?.scalar else {
                 return AccessFinding()
             }
             place = text

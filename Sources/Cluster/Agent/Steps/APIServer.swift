@@ -28,8 +28,8 @@ struct APIServerPlaces: Sendable {
     var aside: String { "\(asideFolder)/\(Self.file)" }
     private var authority: String { folder + "/pki/ca.crt" }
 
-    var isPlaced: Bool { KeyFile.exists(manifest) }
-    var isSetAside: Bool { KeyFile.exists(aside) }
+    var isPlaced: Bool { FileSystem.exists(manifest) }
+    var isSetAside: Bool { FileSystem.exists(aside) }
 
     /// If there are two manifests, only a person can say which one is right.
     func check(_ host: String) throws(GRPCStatus) {
@@ -41,7 +41,7 @@ struct APIServerPlaces: Sendable {
 
     /// Asks the API server, on a thread that may wait; nil when there is none.
     func sight() -> APIServerSight? {
-        guard isPlaced || isSetAside, let file = try? KeyFile.read(isPlaced ? manifest : aside) else { return nil }
+        guard isPlaced || isSetAside, let file = try? FileSystem.readWithMode(isPlaced ? manifest : aside) else { return nil }
         let pod = StaticPod(String(decoding: file.bytes, as: UTF8.self))
         let address = [pod.flags["bind-address"], pod.flags["advertise-address"]].compactMap(\.self).first { !AddressText.isWildcard($0) }
         let origin = HTTPOrigin(isTLS: true, host: address ?? "127.0.0.1", port: pod.flags["secure-port"] ?? "6443")
@@ -75,7 +75,7 @@ struct StopAPIServerStep: OrderedStep, HostStep {
     }
 
     func act() throws(GRPCStatus) -> String {
-        try host.perform { () throws(PKIError) in try KeyFile.makeFolder(places.asideFolder) }
+        try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(places.asideFolder) }
         try host.move(places.manifest, to: places.aside)
         return places.aside
     }

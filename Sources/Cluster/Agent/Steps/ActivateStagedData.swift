@@ -6,6 +6,7 @@ import Crypto
 import GRPC
 import Glibc
 import Host
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -32,7 +33,7 @@ struct PutDataInPlaceStep: OrderedStep, HostStep {
             guard places.isMade(founding) else {
                 throw GRPCStatus(.failedPrecondition, "\(host.host.name) has no staged data for \(founding.identity)")
             }
-            guard !KeyFile.exists(places.member) else {
+            guard !FileSystem.exists(places.member) else {
                 throw GRPCStatus(.failedPrecondition, "the old data on \(host.host.name) has not been quarantined yet")
             }
             try host.move(places.foundedMember, to: places.member)

@@ -28,7 +28,7 @@ struct BeginBackup: OrderedStep, HostStep {
 
     func act() throws(GRPCStatus) -> String {
         let path = host.folders.backups(order.cluster) + "/" + BackupWork.wishName
-        try host.perform { () throws(PKIError) in try KeyFile.write([], to: path, mode: 0o644) }
+        try host.perform { () throws(SystemError) in try FileSystem.write([], to: path, mode: 0o644) }
         return "backup requested"
     }
 }

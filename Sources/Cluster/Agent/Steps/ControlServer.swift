@@ -4,6 +4,7 @@ import Crypto
 import GRPC
 import Glibc
 import Host
+import Linux
 import Protobuf
 
 extension AgentPB.ControlRequest: StepRequest {}
@@ -68,7 +69,7 @@ struct ControlServer: HostStep {
         case .mask, .unmask: try host.perform { () throws(BackendError) in try backend.setMasked(cluster, verb == .mask) }
         case .pause:
             let text = order.reason.isEmpty ? "no reason given" : order.reason
-            try host.perform { () throws(PKIError) in try KeyFile.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
+            try host.perform { () throws(SystemError) in try FileSystem.write(Array(text.utf8), to: pauseFile, mode: 0o600) }
         case .resume: unsafe unlink(pauseFile)
         default: throw GRPCStatus(.invalidArgument, "unknown service action: \(verb.rawValue)")
         }

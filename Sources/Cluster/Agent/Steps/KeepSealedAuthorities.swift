@@ -5,6 +5,7 @@ import Crypto
 import GRPC
 import Host
 import JSON
+import Linux
 import Planner
 
 struct KeepSealedAuthorities: OrderedStep, HostStep {
@@ -19,7 +20,7 @@ struct KeepSealedAuthorities: OrderedStep, HostStep {
         let wanted: KeepAuthorities = order.wanted()
         let path = host.folders.sealedAuthorities(order.cluster)
         // Nobody on this host can open it.
-        try host.perform { () throws(PKIError) in try KeyFile.write(wanted.sealed, to: path, mode: 0o644) }
+        try host.perform { () throws(SystemError) in try FileSystem.write(wanted.sealed, to: path, mode: 0o644) }
         return "\(wanted.sealed.count) bytes, encrypted"
     }
 }

@@ -27,9 +27,9 @@ struct MakeAuthorityKey: HostStep {
     mutating func act() throws(GRPCStatus) -> String {
         let folder = host.folders.authorities(order.cluster)
         request = try host.perform { () throws(PKIError) in
-            try KeyFile.makeFolder(folder)
+            try PKIFile.makeDirectories(folder)
             let key = try PrivateKey.generate()
-            try KeyFile.write(key.pem, to: "\(folder)/\(order.role).key.pending", mode: 0o600)
+            try PKIFile.write(key.pem, to: "\(folder)/\(order.role).key.pending", mode: 0o600)
             return AgentPB.SigningRequestFile(name: order.role, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
         }
         return "generated a key for the intermediate \(order.role) CA"

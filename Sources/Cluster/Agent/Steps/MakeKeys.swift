@@ -6,6 +6,7 @@ import Crypto
 import GRPC
 import Host
 import Inventory
+import Linux
 import Operations
 import Planner
 import Protobuf
@@ -38,13 +39,13 @@ struct MakeKeys: HostStep {
         let folder = host.folders.nextTLS(order.cluster)
         let given = try hosted.claims.givenKinds(order.header)
         try hosted.files.makeFolder()
-        try host.perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o750) }
+        try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o750) }
         if !given.isEmpty { try hosted.certificates.takeGiven(given, try hosted.claims.declared(order.header), into: folder) }
         for name in order.names where !given.contains(where: { $0.rawValue == name }) {
             requests.append(
                 try host.perform { () throws(PKIError) in
                     let key = try PrivateKey.generate()
-                    try KeyFile.write(key.pem, to: "\(folder)/\(name).key", mode: 0o600)
+                    try PKIFile.write(key.pem, to: "\(folder)/\(name).key", mode: 0o600)
                     return AgentPB.SigningRequestFile(name: name, pem: try SigningRequest.create(key: key, commonName: host.host.name).pem)
                 })
         }

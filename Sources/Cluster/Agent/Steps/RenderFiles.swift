@@ -4,6 +4,7 @@ import Crypto
 import GRPC
 import Host
 import Inventory
+import Linux
 import Operations
 import Planner
 import Protobuf
@@ -51,7 +52,7 @@ struct RenderFiles: HostStep {
         for file in [RenderedFile(path: host.folders.inventory(order.cluster), text: order.inventory)] + ofServer
         where try hosted.files.put(file) { changed.append(file.path) }
         if !ofServer.isEmpty { changed += try hosted.drift.setUnitsAside() + hosted.permissions.mend(ofServer) }
-        if KeyFile.exists(host.folders.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
+        if FileSystem.exists(host.folders.tls(order.cluster)) { try hosted.generations.linkClientFiles() }
         host.crashPoint("render/written")
         try hosted.files.makeOwnFolders(inventory)
         try reload(changed)

@@ -30,8 +30,8 @@ struct SetDataAside: HostStep {
         }
         let inventory = host.storedInventory(order.cluster)
         let isThere =
-            KeyFile.exists(folders.data(order.cluster, inventory) + "/member")
-            || KeyFile.exists(host.identityFile(order.cluster, inventory))
+            FileSystem.exists(folders.data(order.cluster, inventory) + "/member")
+            || FileSystem.exists(host.identityFile(order.cluster, inventory))
         return isThere ? nil : "there is no data"
     }
 
@@ -45,7 +45,7 @@ struct SetDataAside: HostStep {
         func places(_ moment: Int64) -> [String] { [parent, data].map { "\($0)/quarantine/\(moment)-\(cluster)-\(label)" } }
         let place = try move(
             data + "/member", host.identityFile(cluster, inventory), to: places(HostKeeper.freeMoment(host.now, places)))
-        if let wal = inventory?.walDirectory.map({ folders.root + $0 }), KeyFile.exists(wal) {
+        if let wal = inventory?.walDirectory.map({ folders.root + $0 }), FileSystem.exists(wal) {
             guard unsafe rename(wal, HostKeeper.freePath(host.now) { "\(wal).quarantine-\($0)" }) == 0 else {
                 throw GRPCStatus(.failedPrecondition, "\(SystemError("rename", wal))")
             }
@@ -57,14 +57,14 @@ struct SetDataAside: HostStep {
     private func move(_ data: String, _ identity: String, to places: [String]) throws(GRPCStatus) -> String {
         var failure = SystemError("rename", data, code: EXDEV)
         for place in places {
-            try host.perform { () throws(PKIError) in try KeyFile.makeFolder(place) }
-            if KeyFile.exists(data), unsafe rename(data, place + "/member") != 0 {
+            try host.perform { () throws(SystemError) in try FileSystem.makeDirectories(place) }
+            if FileSystem.exists(data), unsafe rename(data, place + "/member") != 0 {
                 failure = SystemError("rename", data)
                 continue
             }
-            if KeyFile.exists(identity) {
-                guard let bytes = try? KeyFile.read(identity).bytes else { continue }
-                try host.perform { () throws(PKIError) in try KeyFile.write(bytes, to: place + "/identity.json", mode: 0o600) }
+            if FileSystem.exists(identity) {
+                guard let bytes = try? FileSystem.read(identity) else { continue }
+                try host.perform { () throws(SystemError) in try FileSystem.write(bytes, to: place + "/identity.json", mode: 0o600) }
                 unsafe unlink(identity)
             }
             return place

@@ -88,10 +88,10 @@ struct LeaveDataStep: OrderedStep, HostStep {
 extension HostKeeper {
     /// False: there was none.
     fileprivate func leave(_ places: DataPlaces) throws(GRPCStatus) -> Bool {
-        let there = ([places.founded, places.newLog, places.foundedLog].compactMap { $0 }).filter(KeyFile.exists)
+        let there = ([places.founded, places.newLog, places.foundedLog].compactMap { $0 }).filter(FileSystem.exists)
         for old in there {
             var moment = now
-            while KeyFile.exists("\(old)-given-up-\(moment)") { moment += 1 }
+            while FileSystem.exists("\(old)-given-up-\(moment)") { moment += 1 }
             try move(old, to: "\(old)-given-up-\(moment)")
         }
         return !there.isEmpty

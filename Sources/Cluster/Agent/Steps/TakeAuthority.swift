@@ -25,7 +25,7 @@ struct TakeAuthority: HostStep {
     init(_ order: Authorised<AgentPB.InstallAuthorityRequest>, _ host: HostKeeper) { (self.order, self.host) = (order, host) }
 
     func look() -> String? {
-        let isHeld = KeyFile.exists(path + ".key") || KeyFile.exists(path + ".crt")
+        let isHeld = FileSystem.exists(path + ".key") || FileSystem.exists(path + ".crt")
         return order.pem.isEmpty && !isHeld ? "no intermediate CA to remove" : nil
     }
 
@@ -40,8 +40,8 @@ struct TakeAuthority: HostStep {
             guard certificate.isAuthority, certificate.belongs(to: try PrivateKey.load(path + ".key.pending")) else {
                 throw PKIError.mismatch(certificate: certificate.subject, key: "the key generated on \(host.host.name)")
             }
-            try KeyFile.write(order.pem, to: path + ".crt", mode: 0o600)
-            if !order.bundle.isEmpty { try KeyFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
+            try PKIFile.write(order.pem, to: path + ".crt", mode: 0o600)
+            if !order.bundle.isEmpty { try PKIFile.write(order.bundle, to: path + ".bundle", mode: 0o644) }
             return Hexadecimal.encode(certificate.serial)
         }
         try host.check(unsafe rename(path + ".key.pending", path + ".key"), "rename", path + ".key.pending")

@@ -4,6 +4,7 @@ import Certificates
 import Crypto
 import GRPC
 import Host
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -28,7 +29,7 @@ struct TakeCertificates: HostStep {
         let next = host.folders.nextTLS(order.cluster)
         let given = try hosted.claims.givenKinds(order.header)
         let first = order.certificates.first?.name ?? given.first?.rawValue
-        guard KeyFile.exists(next), let first else {
+        guard FileSystem.exists(next), let first else {
             throw GRPCStatus(.failedPrecondition, "no keys were generated for these certificates")
         }
         try host.perform { () throws(PKIError) in try write(to: next, without: given) }
@@ -46,7 +47,7 @@ struct TakeCertificates: HostStep {
         let issued = AuthorityRole.allCases.filter { role in !given.contains { $0.authority == role } }.map { "\($0.rawValue)-ca" }
         for file in order.authorities where issued.contains(file.name) {
             _ = try Certificate.chain(pem: file.pem, source: file.name)
-            try KeyFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
         for file in order.certificates where LeafKind(rawValue: file.name).map({ !given.contains($0) }) == true {
             let chain = try Certificate.chain(pem: file.pem, source: file.name)
@@ -57,7 +58,7 @@ struct TakeCertificates: HostStep {
             guard chain[0].notBefore <= host.now else {
                 throw PKIError.library(what: file.name, reason: "is not valid yet; check for clock skew")
             }
-            try KeyFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
+            try PKIFile.write(file.pem, to: "\(next)/\(file.name).crt", mode: 0o644)
         }
     }
 }

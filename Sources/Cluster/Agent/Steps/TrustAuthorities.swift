@@ -36,7 +36,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
             throw GRPCStatus(.invalidArgument, "the bundle contains a certificate that is not a CA certificate")
         }
         try refuseOwnEnd()
-        guard host.trustFile(wanted.role, order.cluster).map({ (try? KeyFile.read($0).bytes) == pem }) == true, try unproven() == nil
+        guard host.trustFile(wanted.role, order.cluster).map({ (try? FileSystem.read($0)) == pem }) == true, try unproven() == nil
         else { return nil }
         return names
     }
@@ -45,7 +45,7 @@ struct TrustAuthorities: OrderedStep, HostStep {
         let (pem, role, cluster, host) = (pem, wanted.role, order.cluster, host)
         // This bundle is passed on to the hosts for which this one issues certificates.
         let held = "\(host.folders.authorities(cluster))/\(role.rawValue).bundle"
-        if KeyFile.exists(held) { try host.perform { () throws(PKIError) in try KeyFile.write(pem, to: held, mode: 0o644) } }
+        if FileSystem.exists(held) { try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: held, mode: 0o644) } }
         if let member = AuthorityRole(rawValue: role.rawValue) {
             let link = host.folders.tls(cluster)
             let before = host.linkTarget(link)
@@ -53,11 +53,11 @@ struct TrustAuthorities: OrderedStep, HostStep {
             try host.switchBundle(cluster, member, pem)
         } else {
             let file = host.folders.authority
-            let before = try host.perform { () throws(PKIError) in try KeyFile.read(file).bytes }
+            let before = try host.perform { () throws(SystemError) in try FileSystem.read(file) }
             wayBack = { () throws(GRPCStatus) in
-                try host.perform { () throws(PKIError) in try KeyFile.write(before, to: file, mode: 0o644) }
+                try host.perform { () throws(SystemError) in try FileSystem.write(before, to: file, mode: 0o644) }
             }
-            try host.perform { () throws(PKIError) in try KeyFile.write(pem, to: file, mode: 0o644) }
+            try host.perform { () throws(SystemError) in try FileSystem.write(pem, to: file, mode: 0o644) }
             try host.perform { () throws(SystemError) in try FileSystem.syncParent(of: file) }
         }
         host.crashPoint("trust/switched")
@@ -112,7 +112,7 @@ extension HostKeeper {
     fileprivate func trustFile(_ role: HeldAuthority, _ cluster: String) -> String? {
         guard let role = AuthorityRole(rawValue: role.rawValue) else { return folders.authority }
         let file = "\(folders.tls(cluster))/\(role.bundle)"
-        return KeyFile.exists(file) ? file : nil
+        return FileSystem.exists(file) ? file : nil
     }
 
     /// The common names of the authorities that a port of this host says it accepts. Nil when nothing listens there.
@@ -137,20 +137,20 @@ extension HostKeeper {
     fileprivate func switchBundle(_ cluster: String, _ role: AuthorityRole, _ pem: [UInt8]) throws(GRPCStatus) {
         let (current, next) = (folders.tls(cluster), folders.configuration(cluster) + "/tls-trust")
         // For a side without TLS there is nothing.
-        let bundles = AuthorityRole.allCases.filter { KeyFile.exists("\(current)/\($0.bundle)") }
-        let leaves = LeafKind.allCases.filter { KeyFile.exists("\(current)/\($0.rawValue).crt") }
+        let bundles = AuthorityRole.allCases.filter { FileSystem.exists("\(current)/\($0.bundle)") }
+        let leaves = LeafKind.allCases.filter { FileSystem.exists("\(current)/\($0.rawValue).crt") }
         let generations = self.cluster(cluster).generations
         generations.remove(next)
         let serial = try perform { () throws(PKIError) in
-            try KeyFile.makeFolder(next, mode: 0o750)
+            try PKIFile.makeDirectories(next, mode: 0o750)
             for other in bundles {
-                let bytes = other == role ? pem : try KeyFile.read("\(current)/\(other.bundle)").bytes
-                try KeyFile.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
+                let bytes = other == role ? pem : try PKIFile.read("\(current)/\(other.bundle)")
+                try PKIFile.write(bytes, to: "\(next)/\(other.bundle)", mode: 0o644)
             }
             for kind in leaves {
                 for (ending, mode) in [("crt", 0o644), ("key", 0o600)] as [(String, UInt32)] {
                     let name = "\(kind.rawValue).\(ending)"
-                    try KeyFile.write(try KeyFile.read("\(current)/\(name)").bytes, to: "\(next)/\(name)", mode: mode)
+                    try PKIFile.write(try PKIFile.read("\(current)/\(name)"), to: "\(next)/\(name)", mode: mode)
                 }
             }
             return Hexadecimal.encode(try Certificate.load("\(next)/\(leaves.first?.rawValue ?? "").crt")[0].serial)

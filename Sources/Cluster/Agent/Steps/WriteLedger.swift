@@ -49,7 +49,7 @@ struct WriteLedger: HostStep {
 
     func look() throws(GRPCStatus) -> String? {
         let current = try hosted.records.ledger()
-        guard let wanted = try wanted() else { return KeyFile.exists(host.folders.ledger(order.cluster)) ? nil : "no ledger to discard" }
+        guard let wanted = try wanted() else { return FileSystem.exists(host.folders.ledger(order.cluster)) ? nil : "no ledger to discard" }
         if let current, current != wanted { try check(wanted, after: current) }
         // An earlier attempt may have been interrupted between the ledger and its server.
         guard current == wanted else { return nil }

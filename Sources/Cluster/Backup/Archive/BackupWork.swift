@@ -82,7 +82,7 @@ package final class BackupWork: Sendable {
     /// Deletes the files that a killed process may have left.
     package static func cleanUp(_ folder: String) {
         // An unreadable directory is reported later, by the code that writes there.
-        for name in (try? Disk.names(in: folder)) ?? [] where name.hasPrefix(copies) { LocalFile.remove(folder + "/" + name) }
+        for name in (try? FileSystem.names(in: folder)) ?? [] where name.hasPrefix(copies) { try? FileSystem.remove(folder + "/" + name) }
         TrialRestore(program: "", folder: folder + "/trial").removeFolder()
     }
 
@@ -144,7 +144,7 @@ package final class BackupWork: Sendable {
         while !Task.isCancelled && sight.isOurTurn {
             if turn % 60 == 0 { await lookAtUsers() }
             let free = places.filter(\.isFree)
-            if !free.isEmpty && !LocalFile.exists(settings.folder + "/" + Self.holdName) {
+            if !free.isEmpty && !FileSystem.exists(settings.folder + "/" + Self.holdName) {
                 let due = takeWish() ? free : free.filter(isDue)
                 if !due.isEmpty { await backUp(due, &group) }
             }
@@ -223,7 +223,10 @@ package final class BackupWork: Sendable {
         authRevision.withLock { $0 = Int64(clamping: answer.authRevision) }
     }
 
-    private func takeWish() -> Bool { LocalFile.remove(settings.folder + "/" + Self.wishName) }
+    private func takeWish() -> Bool {
+        let path = settings.folder + "/" + Self.wishName
+        return FileSystem.entryExists(path) && (try? FileSystem.remove(path)) != nil
+    }
 
     // MARK: A full backup
 
@@ -231,7 +234,7 @@ package final class BackupWork: Sendable {
     private final class LocalCopy: Sendable {
         let path: String
         init(_ folder: String) { path = "\(folder)/\(BackupWork.copies)\(Hexadecimal.encode(SecureRandom.bytes(4))).db" }
-        deinit { LocalFile.remove(path) }
+        deinit { try? FileSystem.remove(path) }
     }
 
     /// Returns after the test restore of the copy. The uploads continue in the background, independently for each target.

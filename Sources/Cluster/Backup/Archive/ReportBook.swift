@@ -15,7 +15,7 @@ final class ReportBook: Sendable {
         let now = Self.now
         // The time since which backups are wanted affects their health, so it must survive a restart of this process. An unreadable
         // report counts as missing.
-        let earlier = (try? KeyFile.read(path).bytes).flatMap { BackupReport($0) }
+        let earlier = (try? FileSystem.read(path)).flatMap { BackupReport($0) }
         var report = BackupReport(cluster: settings.cluster, since: earlier?.since ?? now, written: now)
         report.isSealed = !settings.order.recipients.isEmpty
         report.targets = settings.order.targets.map { BackupReport.Target(name: $0.name) }
@@ -44,6 +44,7 @@ final class ReportBook: Sendable {
     func write() {
         var current = report.withLock { $0 }
         current.written = Self.now
-        LocalFile.write(current.json.text() + "\n", to: path)
+        // A sync every few seconds would slow the member down. Readers detect a failed write by the age of the report.
+        try? FileSystem.writeUnsynced(Array((current.json.text() + "\n").utf8), to: path, mode: 0o644)
     }
 }

@@ -152,11 +152,11 @@ package struct TrialRestore {
         try? Self.remove(folder)
     }
 
-    private static func remove(_ path: String) throws(DiskError) {
+    private static func remove(_ path: String) throws(SystemError) {
         var status = stat()
         guard unsafe lstat(path, &status) == 0 else { return }
-        guard status.st_mode & S_IFMT == S_IFDIR else { return try Disk.remove(path) }
-        for name in try Disk.names(in: path) { try remove(path + "/" + name) }
+        guard status.st_mode & S_IFMT == S_IFDIR else { return try FileSystem.remove(path) }
+        for name in try FileSystem.names(in: path) { try remove(path + "/" + name) }
         _ = unsafe rmdir(path)
     }
 }

@@ -21,15 +21,17 @@ package enum TargetCredentials {
     }
 
     /// Nil when there are none.
-    static func path(_ settings: TargetSettings) -> String? { candidates(settings).first { KeyFile.exists($0) } }
+    static func path(_ settings: TargetSettings) -> String? { candidates(settings).first { FileSystem.exists($0) } }
 
     static func read(_ settings: TargetSettings, _ title: String) throws(TargetError) -> File {
         guard let path = path(settings) else {
             throw TargetError(
                 .setup, title, "there are no credentials; put them in \(candidates(settings).last ?? "") on this host, mode 0600")
         }
-        let file: KeyFile.Contents
-        do throws(PKIError) { file = try KeyFile.read(path) } catch { throw TargetError(.setup, title, "credentials: \(error)") }
+        let file: FileSystem.Contents
+        do throws(SystemError) { file = try FileSystem.readWithMode(path) } catch {
+            throw TargetError(.setup, title, "credentials: \(error)")
+        }
         guard file.mode & 0o077 == 0 else {
             throw TargetError(.setup, title, "the credentials in \(path) can be read by others; run: chmod 600 \(path)")
         }

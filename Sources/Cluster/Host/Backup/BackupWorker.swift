@@ -57,7 +57,7 @@ package struct BackupWorker: Sendable {
             let inventory = try InventoryFile.read(path).inventory
             guard let order = inventory.backup else { return 0 }
             let settings = try settings(inventory, order)
-            try KeyFile.makeFolder(settings.folder)
+            try FileSystem.makeDirectories(settings.folder)
             let began = text(path)
             let task = Task { await take(settings) }
             while text(path) == began { try await Task.sleep(nanoseconds: 5_000_000_000) }
@@ -89,7 +89,7 @@ package struct BackupWorker: Sendable {
 
     private func text(_ path: String) -> [UInt8] {
         // The file may be missing for a moment while it is being replaced; then it has changed.
-        (try? KeyFile.read(path).bytes) ?? []
+        (try? FileSystem.read(path)) ?? []
     }
 
     private struct Unnamed: Error, CustomStringConvertible { var description: String }
@@ -128,8 +128,8 @@ package struct BackupWorker: Sendable {
     /// Reads `USER:PASSWORD`, which is needed when the cluster has users.
     private func login() throws -> ClientConfiguration.Credentials? {
         let path = "\(folders.configurations)/backup/\(cluster).login"
-        guard KeyFile.exists(path) else { return nil }
-        let file = try KeyFile.read(path)
+        guard FileSystem.exists(path) else { return nil }
+        let file = try FileSystem.readWithMode(path)
         guard file.mode & 0o077 == 0 else { throw Unnamed(description: "\(path) is readable by other users; run: chmod 600 \(path)") }
         let line = String(decoding: file.bytes.prefix { $0 != 0x0a }, as: UTF8.self)
         guard let colon = line.firstIndex(of: ":") else { throw Unnamed(description: "\(path): expected USER:PASSWORD") }

@@ -4,6 +4,7 @@
 import Crypto
 import Glibc
 import Inventory
+import Linux
 import Operations
 import Primitives
 
@@ -72,8 +73,8 @@ package struct HostInventory: Sendable {
     }
 
     private static func read(_ path: String) -> State {
-        let file: KeyFile.Contents
-        do throws(PKIError) { file = try KeyFile.read(path) } catch { return .broken(["\(path): error: \(error)"]) }
+        let file: FileSystem.Contents
+        do throws(SystemError) { file = try FileSystem.readWithMode(path) } catch { return .broken(["\(path): error: \(error)"]) }
         guard file.mode & 0o022 == 0 else {
             return .broken(["\(path): error: the file is writable by group or others; run: chmod go-w \(path)"])
         }

@@ -85,6 +85,6 @@ extension HostKeeper {
 
     package func backupReport(_ cluster: String) -> BackupReport? {
         // Without backups there is no file.
-        (try? KeyFile.read(folders.backups(cluster) + "/" + BackupWork.reportName).bytes).flatMap { BackupReport($0) }
+        (try? FileSystem.read(folders.backups(cluster) + "/" + BackupWork.reportName)).flatMap { BackupReport($0) }
     }
 }

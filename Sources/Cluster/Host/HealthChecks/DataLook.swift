@@ -1,13 +1,14 @@
 // Notices when a member's data folder is gone. The server may still be running without noticing.
 
 import Crypto
+import Linux
 import Planner
 
 enum DataLook: HostLook {
     static func look(_ member: MemberSite, _ host: HostKeeper) -> Finding? {
         if Trouble.isDataAway(by: host.lastOperation(member.cluster), member.unit) { return nil }
         let data = member.data + "/member"
-        guard let gone = [data, member.log].first(where: { !KeyFile.exists($0) }) else { return nil }
+        guard let gone = [data, member.log].first(where: { !FileSystem.exists($0) }) else { return nil }
         let loss =
             member.unit.mainProcess > 0
             ? ", but the server is still running: data that only this server has will be lost when it exits" : ""

@@ -1,12 +1,13 @@
 // A member whose data was put back from an old copy: it answers, and is no vote that anybody can count on.
 
 import Crypto
+import Linux
 import Planner
 
 enum SilenceLook: HostLook {
     static func look(_ member: MemberSite, _ host: HostKeeper) -> Finding? {
         // The server writes it before it falls silent, and removes it when it has everything again.
-        guard KeyFile.exists(member.data + "/member/silent") else { return nil }
+        guard FileSystem.exists(member.data + "/member/silent") else { return nil }
         return Finding(
             trouble: .oldData, evidence: "the member is fenced and does not vote: its data is older than writes it has acknowledged",
             remedy: "it catches up automatically while another member is leader; if there is no leader: covey recover plan")

@@ -45,7 +45,7 @@ struct AuditLog {
         self.owner = owner
         self.bytesMax = bytesMax
         self.filesMax = filesMax
-        try KeyFile.makeFolder(folder)
+        try PKIFile.makeDirectories(folder)
         let segments = AuditReading.segments(folder)
         guard let last = segments.last else { return }
         segment = last

@@ -32,8 +32,8 @@ package struct StepJournal {
 
     init(_ path: String) throws(PKIError) {
         self.path = path
-        guard KeyFile.exists(path) else { return }
-        let bytes = try KeyFile.read(path).bytes
+        guard FileSystem.exists(path) else { return }
+        let bytes = try PKIFile.read(path)
         var whole = 0
         for (number, line) in bytes.split(separator: 0x0a, omittingEmptySubsequences: false).enumerated() {
             let isTorn = whole + line.count >= bytes.count
@@ -94,7 +94,7 @@ package struct StepJournal {
 
     /// The complete records with numbers above `after`, for the audit log, up to the first damaged one.
     static func records(_ path: String, after: Int64) -> [(number: Int64, json: JSONValue)] {
-        guard let bytes = try? KeyFile.read(path).bytes else { return [] }  // as below
+        guard let bytes = try? FileSystem.read(path) else { return [] }  // as below
         var found: [(number: Int64, json: JSONValue)] = []
         for (number, line) in bytes.split(separator: 0x0a).enumerated() {
             guard let (_, json) = check(line) else { break }
@@ -105,7 +105,7 @@ package struct StepJournal {
 
     /// The last lines, oldest first, without their checksums.
     package static func tail(_ path: String, _ limit: Int) -> [String] {
-        guard let bytes = try? KeyFile.read(path).bytes else { return [] }  // no journal: nothing was done
+        guard let bytes = try? FileSystem.read(path) else { return [] }  // no journal: nothing was done
         return bytes.split(separator: 0x0a).suffix(limit).map { String(decoding: $0.dropFirst(9), as: UTF8.self) }
     }
 }

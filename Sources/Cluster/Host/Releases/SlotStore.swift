@@ -53,7 +53,7 @@ package struct SlotStore: Sendable {
 
     /// The newest first.
     package func all() -> [Slot] {
-        Folder.names(in: folder).filter { !$0.hasPrefix(".") }.compactMap { slot($0) }.sorted {
+        FileSystem.namesIfReadable(in: folder).filter { !$0.hasPrefix(".") }.compactMap { slot($0) }.sorted {
             ($1.installed, $1.name) < ($0.installed, $0.name)
         }
     }
@@ -61,10 +61,10 @@ package struct SlotStore: Sendable {
     /// Nil when there is no such slot. Only sizes are compared here; `check` compares the contents.
     package func slot(_ name: String) -> Slot? {
         guard !name.isEmpty, !name.hasPrefix("."), !name.contains("/"),
-            let bytes = try? KeyFile.read("\(folder)/\(name)/manifest").bytes, let manifest = ArtifactManifest(bytes)
+            let bytes = try? FileSystem.read("\(folder)/\(name)/manifest"), let manifest = ArtifactManifest(bytes)
         else { return nil }
         // This file was written before the slot got its name.
-        let json = (try? KeyFile.read("\(folder)/\(name)/origin").bytes).flatMap { try? JSONValue(parsing: $0) }
+        let json = (try? FileSystem.read("\(folder)/\(name)/origin")).flatMap { try? JSONValue(parsing: $0) }
         var slot = Slot(
             name: name, manifest: manifest, signer: json?["signer"]?.string ?? "", origin: json?["origin"]?.string ?? "",
             installed: json?["installed"]?.int64 ?? 0)
@@ -96,17 +96,17 @@ package struct SlotStore: Sendable {
     /// How much of it is here.
     package func begin(_ manifest: ArtifactManifest, _ signature: [UInt8]) throws(SlotFailure) -> UInt64 {
         let place = incoming(manifest.sha256)
-        try write { () throws(PKIError) in
-            try KeyFile.makeFolder(folder, mode: 0o755)
-            try KeyFile.makeFolder(place, mode: 0o755)
-            try KeyFile.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
+        try write { () throws(SystemError) in
+            try FileSystem.makeDirectories(folder, mode: 0o755)
+            try FileSystem.makeDirectories(place, mode: 0o755)
+            try FileSystem.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
             unsafe unlink(place + "/manifest.sig")
             if !signature.isEmpty {
-                try KeyFile.write(Array(SignatureFile.text(signature).utf8), to: place + "/manifest.sig", mode: 0o444)
+                try FileSystem.write(Array(SignatureFile.text(signature).utf8), to: place + "/manifest.sig", mode: 0o444)
             }
         }
         // An agent may have ended after the slot got its name.
-        if !KeyFile.exists(place + "/program") { unsafe rename("\(place)/\(manifest.engine)", place + "/program") }
+        if !FileSystem.exists(place + "/program") { unsafe rename("\(place)/\(manifest.engine)", place + "/program") }
         var room = statvfs()
         let received = size(place + "/program")
         if unsafe statvfs(place, &room) == 0 {
@@ -124,7 +124,7 @@ package struct SlotStore: Sendable {
     package func append(_ sha256: String, at offset: UInt64, _ bytes: [UInt8]) throws(SlotFailure) -> UInt64 {
         let place = incoming(sha256)
         guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil,
-            let manifest = (try? KeyFile.read(place + "/manifest").bytes).flatMap({ ArtifactManifest($0) })
+            let manifest = (try? FileSystem.read(place + "/manifest")).flatMap({ ArtifactManifest($0) })
         else { throw SlotFailure("no upload of a binary with SHA-256 \(sha256.prefix(12)) was started") }
         let path = place + "/program"
         let there = size(path)
@@ -149,7 +149,7 @@ package struct SlotStore: Sendable {
     func install(_ sha256: String, signer: String, now: Int64, reach: (String) -> Void) throws(SlotFailure) -> Slot {
         if let there = slot(sha256: sha256) { return there }
         let folder = incoming(sha256)
-        guard let manifest = (try? KeyFile.read(folder + "/manifest").bytes).flatMap({ ArtifactManifest($0) }),
+        guard let manifest = (try? FileSystem.read(folder + "/manifest")).flatMap({ ArtifactManifest($0) }),
             manifest.sha256 == sha256
         else { throw SlotFailure("no binary with SHA-256 \(sha256.prefix(12)) was uploaded") }
         let path = folder + "/program"
@@ -187,10 +187,10 @@ package struct SlotStore: Sendable {
         let manifest = ArtifactManifest(
             engine: said.engine, version: said.version, platform: ProgramFacts.platform, size: facts.size, sha256: facts.sha256)
         let place = incoming(facts.sha256)
-        try write { () throws(PKIError) in
-            try KeyFile.makeFolder(folder, mode: 0o755)
-            try KeyFile.makeFolder(place, mode: 0o755)
-            try KeyFile.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
+        try write { () throws(SystemError) in
+            try FileSystem.makeDirectories(folder, mode: 0o755)
+            try FileSystem.makeDirectories(place, mode: 0o755)
+            try FileSystem.write(Array(manifest.text.utf8), to: place + "/manifest", mode: 0o444)
             unsafe unlink(place + "/manifest.sig")
         }
         let target = "\(place)/\(manifest.engine)"
@@ -225,7 +225,7 @@ package struct SlotStore: Sendable {
         let json = JSONValue.object([
             .init("signer", .string(signer)), .init("origin", .string(origin)), .init("installed", .number(now)),
         ])
-        try write { () throws(PKIError) in try KeyFile.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
+        try write { () throws(SystemError) in try FileSystem.write(Array(json.text().utf8), to: place + "/origin", mode: 0o444) }
         let program = "\(place)/\(manifest.engine)"
         let descriptor = unsafe covey_open(program, O_RDONLY, 0)
         guard descriptor >= 0 else { throw SlotFailure("\(SystemError("open", program))") }
@@ -254,7 +254,7 @@ package struct SlotStore: Sendable {
             guard unsafe rename("\(folder)/\(name)", aside) == 0 else { continue }
             removed.append(name)
         }
-        for name in Folder.names(in: folder) {
+        for name in FileSystem.namesIfReadable(in: folder) {
             var status = stat()
             let path = "\(folder)/\(name)"
             var isLeft = false
@@ -262,7 +262,7 @@ package struct SlotStore: Sendable {
                 isLeft = now - Int64(status.st_mtim.tv_sec) > Self.incomingAgeMax
             }
             guard name.hasPrefix(".removed-") || isLeft else { continue }
-            for file in Folder.names(in: path) { unsafe unlink("\(path)/\(file)") }
+            for file in FileSystem.namesIfReadable(in: path) { unsafe unlink("\(path)/\(file)") }
             unsafe rmdir(path)
         }
         return removed

@@ -20,7 +20,7 @@ package struct Acquaintances: HostPart {
     private var knownInventories: [Inventory] {
         _ = keeper.hostInventory?.look()
         var all: [Inventory] = keeper.hostInventory?.content.map { [$0.inventory] } ?? []
-        for cluster in Folder.names(in: folders.state) where isPlainName(cluster) {
+        for cluster in FileSystem.namesIfReadable(in: folders.state) where isPlainName(cluster) {
             if let inventory = keeper.storedInventory(cluster) { all.append(inventory) }
             guard let operation = keeper.lastOperation(cluster), operation.state == "open" else { continue }
             // An operation without an inventory (a pause) names nobody.

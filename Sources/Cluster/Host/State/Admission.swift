@@ -25,14 +25,14 @@ package struct Admission: ClusterPart {
     /// Called before the server is told to read the file.
     package func close(_ inventory: Inventory) throws(GRPCStatus) {
         guard let path = file(inventory, folders.admission) else { return }
-        try perform { () throws(PKIError) in
-            try KeyFile.write(Array((Self.makers.joined(separator: "\n") + "\n").utf8), to: path, mode: 0o644)
+        try perform { () throws(SystemError) in
+            try FileSystem.write(Array((Self.makers.joined(separator: "\n") + "\n").utf8), to: path, mode: 0o644)
         }
     }
 
     /// Called when the ledger says that the cluster exists, and at each look, in case the agent was killed before it got here.
     package func open(_ ledger: Ledger?) {
-        guard ledger?.state == .active, ledger?.isClosed == false, KeyFile.exists(folders.admission(cluster)) else { return }
+        guard ledger?.state == .active, ledger?.isClosed == false, FileSystem.exists(folders.admission(cluster)) else { return }
         // If the file survives, the next call removes it.
         try? FileSystem.removeDurably(folders.admission(cluster))
     }

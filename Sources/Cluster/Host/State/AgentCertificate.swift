@@ -117,7 +117,7 @@ package struct AgentCertificate: HostPart {
         let own = state()
         guard !own.holders.isEmpty, own.problem == nil, now >= own.begins else { return nil }
         let isBusy =
-            keeper.lastOperation(own.cluster)?.state == "open" || KeyFile.exists(folders.records(own.cluster) + "/paused")
+            keeper.lastOperation(own.cluster)?.state == "open" || FileSystem.exists(folders.records(own.cluster) + "/paused")
         guard AgentIdentity.rules(keeper.storedInventory(own.cluster), host.name).mayBegin(own.age, isBusy: isBusy),
             let leaf = own.certificate
         else { return nil }
@@ -129,7 +129,7 @@ package struct AgentCertificate: HostPart {
     package func begin() throws(GRPCStatus) -> AgentPB.SigningRequestFile {
         try perform { () throws(PKIError) in
             let key = try PrivateKey.generate()
-            try KeyFile.write(key.pem, to: folders.nextKey, mode: 0o600)
+            try PKIFile.write(key.pem, to: folders.nextKey, mode: 0o600)
             let csr = try SigningRequest.create(key: key, commonName: AgentIdentity.commonName(host.name))
             return AgentPB.SigningRequestFile(name: AgentIdentity.name, pem: csr.pem)
         }
@@ -143,9 +143,9 @@ package struct AgentCertificate: HostPart {
             let problem = AgentIdentity.problem(
                 chain, try PrivateKey.load(folders.nextKey), trusted: try Certificate.load(folders.authority), host, now: now)
             if let problem { throw PKIError.library(what: "the new agent certificate", reason: problem) }
-            try KeyFile.write(pem, to: folders.nextCertificate, mode: 0o644)
-            try KeyFile.write(try KeyFile.read(folders.key).bytes, to: folders.previousKey, mode: 0o600)
-            try KeyFile.write(try KeyFile.read(folders.certificate).bytes, to: folders.previousCertificate, mode: 0o644)
+            try PKIFile.write(pem, to: folders.nextCertificate, mode: 0o644)
+            try PKIFile.write(try PKIFile.read(folders.key), to: folders.previousKey, mode: 0o600)
+            try PKIFile.write(try PKIFile.read(folders.certificate), to: folders.previousCertificate, mode: 0o644)
             return chain
         }
         try keeper.check(unsafe rename(folders.nextKey, folders.key), "rename", folders.nextKey)
@@ -154,9 +154,9 @@ package struct AgentCertificate: HostPart {
         try keeper.perform { () throws(SystemError) in try FileSystem.syncParent(of: folders.key) }
         let serial = Hexadecimal.encode(chain[0].serial)
         if let failure = keeper.identityProof(folders, host, serial) {
-            try perform { () throws(PKIError) in
-                try KeyFile.write(try KeyFile.read(folders.previousKey).bytes, to: folders.key, mode: 0o600)
-                try KeyFile.write(try KeyFile.read(folders.previousCertificate).bytes, to: folders.certificate, mode: 0o644)
+            try perform { () throws(SystemError) in
+                try FileSystem.write(try FileSystem.read(folders.previousKey), to: folders.key, mode: 0o600)
+                try FileSystem.write(try FileSystem.read(folders.previousCertificate), to: folders.certificate, mode: 0o644)
             }
             throw GRPCStatus(.failedPrecondition, failure + "; the previous agent certificate was restored")
         }
@@ -205,8 +205,8 @@ package struct AgentCertificate: HostPart {
 
     /// The list for the agent's port, which all clusters of the host share.
     package func writeRevoked() throws(PKIError) {
-        let all = Folder.names(in: folders.state).filter(isPlainName).flatMap { keeper.cluster($0).revocations.all() }
-        try KeyFile.makeFolder(folders.identity)
+        let all = FileSystem.namesIfReadable(in: folders.state).filter(isPlainName).flatMap { keeper.cluster($0).revocations.all() }
+        try PKIFile.makeDirectories(folders.identity)
         try RevocationFile.write(
             all.filter { $0.authority == HeldAuthority.agent.rawValue }.map(\.serial), to: folders.revokedIdentities, now: now)
     }

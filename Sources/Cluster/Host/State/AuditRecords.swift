@@ -59,7 +59,7 @@ package struct AuditRecords: ClusterPart {
         throws(GRPCStatus)
     {
         // Nothing is recorded for a cluster that was never claimed here.
-        guard KeyFile.exists(folders.records(cluster)) else { return }
+        guard FileSystem.exists(folders.records(cluster)) else { return }
         try open()
         try append(
             header(operation, keeper.caller) + [
@@ -121,7 +121,7 @@ package struct AuditRecords: ClusterPart {
     /// The last records, oldest first, for visitors of the host's status page. They are read again when there are new ones.
     package func end() -> [JSONValue] {
         // A log that was never written has no end. The next step reports one that cannot be opened.
-        guard KeyFile.exists(folders.audit(cluster)), (try? open()) != nil, let count = hosted.auditLog?.count else { return [] }
+        guard FileSystem.exists(folders.audit(cluster)), (try? open()) != nil, let count = hosted.auditLog?.count else { return [] }
         if hosted.auditEnd?.count != count {
             let lines = try? AuditReading.last(folders.audit(cluster), PageDocument.auditMax)
             hosted.auditEnd = (count, PageDocument.records(lines ?? []))
@@ -132,7 +132,7 @@ package struct AuditRecords: ClusterPart {
     /// For monitoring: the number of records, the hash of the last one, and any damage.
     func describe(_ seen: inout AgentPB.ObserveResponse) {
         // A log that was never written says nothing. The next step reports one that cannot be opened.
-        guard KeyFile.exists(folders.audit(cluster)), (try? open()) != nil, let log = hosted.auditLog else { return }
+        guard FileSystem.exists(folders.audit(cluster)), (try? open()) != nil, let log = hosted.auditLog else { return }
         seen.auditCount = log.count
         seen.auditHead = log.head
         seen.auditDamage = log.damage ?? ""

@@ -13,14 +13,14 @@ package struct CertificateGenerations: ClusterPart {
     package func removeOld() {
         let folder = folders.configuration(cluster)
         let current = keeper.linkTarget(folders.tls(cluster))
-        for name in TLSGenerations.old(Folder.names(in: folder), current: current, now: now) {
+        for name in TLSGenerations.old(FileSystem.namesIfReadable(in: folder), current: current, now: now) {
             remove("\(folder)/\(name)")
         }
     }
 
     /// Removes a member's keys and certificates that nothing uses any more.
     package func remove(_ folder: String) {
-        for name in Folder.names(in: folder) { unsafe unlink("\(folder)/\(name)") }
+        for name in FileSystem.namesIfReadable(in: folder) { unsafe unlink("\(folder)/\(name)") }
         unsafe rmdir(folder)
     }
 
@@ -43,12 +43,12 @@ package struct CertificateGenerations: ClusterPart {
     /// `covey status` takes the certificate that it shows to members from here.
     package func linkClientFiles() throws(GRPCStatus) {
         // Members that speak without TLS with clients are shown none.
-        guard KeyFile.exists(folders.tls(cluster) + "/client.crt") else { return }
+        guard FileSystem.exists(folders.tls(cluster) + "/client.crt") else { return }
         let folder = folders.configuration(cluster) + "/client"
-        try perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o750) }
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o750) }
         try keeper.give(folder)
         for (name, target) in [("ca.crt", "client-ca.crt"), ("client.crt", "client.crt"), ("client.key", "client.key")]
-        where !KeyFile.exists("\(folder)/\(name)") {
+        where !FileSystem.exists("\(folder)/\(name)") {
             unsafe unlink("\(folder)/\(name)")
             try keeper.check(unsafe symlink("../tls/\(target)", "\(folder)/\(name)"), "link", folder)
         }
@@ -57,7 +57,7 @@ package struct CertificateGenerations: ClusterPart {
     package func giveAll(_ folder: String) throws(GRPCStatus) {
         try keeper.give(folder)
         for name in ["server", "peer", "client"] {
-            for ending in ["crt", "key"] where KeyFile.exists("\(folder)/\(name).\(ending)") {
+            for ending in ["crt", "key"] where FileSystem.exists("\(folder)/\(name).\(ending)") {
                 try keeper.give("\(folder)/\(name).\(ending)")
             }
         }

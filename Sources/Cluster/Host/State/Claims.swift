@@ -8,6 +8,7 @@ import Crypto
 import GRPC
 import Glibc
 import Inventory
+import Linux
 import Operations
 import Planner
 import Protobuf
@@ -116,13 +117,13 @@ package struct Claims: ClusterPart {
             answer.heldBy = held
             return answer
         }
-        if KeyFile.exists(folders.records(cluster) + "/paused") && !["pause", "resume"].contains(wanted.kind) {
+        if FileSystem.exists(folders.records(cluster) + "/paused") && !["pause", "resume"].contains(wanted.kind) {
             answer.refusal = "\(cluster) is paused: \(RecordFile.text(folders.records(cluster) + "/paused"))"
             return answer
         }
         wanted.state = "open"
         wanted.changed = now
-        try perform { () throws(PKIError) in try KeyFile.makeFolder(folders.records(cluster)) }
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folders.records(cluster)) }
         try hosted.audit.add(step: "claim", phase: "intent", wanted.kind, wanted)
         try hosted.records.save(wanted)
         try hosted.records.note(

@@ -57,7 +57,7 @@ package struct DataPlaces: Sendable {
     // MARK: Work on it, which blocks
 
     package func inspect() -> Result<Remains, GRPCStatus> {
-        guard KeyFile.exists(member), KeyFile.exists(log) else { return .failure(GRPCStatus(.notFound, "data directory is missing")) }
+        guard FileSystem.exists(member), FileSystem.exists(log) else { return .failure(GRPCStatus(.notFound, "data directory is missing")) }
         let words = ["inspect", data, "-w", "json", "--ack-watermark-file", promises] + (wal.map { ["--wal-dir", $0] } ?? [])
         let answer = tool.run(words, writing: folders)
         guard answer.isGood else { return .failure(GRPCStatus(.dataLoss, answer.complaint)) }
@@ -113,7 +113,7 @@ extension DataPlaces {
     package var engine: String { DataFolder.engine(data) }
 
     /// An interrupted conversion, which `covey util` completes or reverts when it is called again.
-    package var isHalfChanged: Bool { ["etcd", "covey"].contains { KeyFile.exists("\(data)/member.\($0).part") } }
+    package var isHalfChanged: Bool { ["etcd", "covey"].contains { FileSystem.exists("\(data)/member.\($0).part") } }
 
     /// Returns nil when the data has that engine's format now.
     package func change(to engine: String) -> String? {
@@ -129,16 +129,16 @@ extension FoundingOrder {
 
 extension DataPlaces {
     /// The new data is the member's.
-    package func isInPlace(_ order: FoundingOrder) -> Bool { KeyFile.exists(member) && LogIdentity(log: log) == order.identity }
+    package func isInPlace(_ order: FoundingOrder) -> Bool { FileSystem.exists(member) && LogIdentity(log: log) == order.identity }
 
     /// The new data has been made, and waits.
     package func isMade(_ order: FoundingOrder) -> Bool {
-        KeyFile.exists(foundedMember) && LogIdentity(log: foundedLog ?? foundedMember + "/wal") == order.identity
+        FileSystem.exists(foundedMember) && LogIdentity(log: foundedLog ?? foundedMember + "/wal") == order.identity
     }
 
     /// The new data is in place, but its log, which is elsewhere, still waits: a crash came between the two.
     package func isHalfInPlace(_ order: FoundingOrder) -> Bool {
-        guard let foundedLog, !KeyFile.exists(foundedMember), KeyFile.exists(member) else { return false }
+        guard let foundedLog, !FileSystem.exists(foundedMember), FileSystem.exists(member) else { return false }
         return LogIdentity(log: foundedLog) == order.identity
     }
 }
@@ -153,10 +153,10 @@ extension HostKeeper {
 
     /// Creates a missing folder that the server may write to.
     package func makeDataFolder(_ path: String) throws(GRPCStatus) {
-        guard !KeyFile.exists(path) else { return }
-        try perform { () throws(PKIError) in
-            try KeyFile.makeFolder(String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)]), mode: 0o755)
-            try KeyFile.makeFolder(path)
+        guard !FileSystem.exists(path) else { return }
+        try perform { () throws(SystemError) in
+            try FileSystem.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.startIndex)]), mode: 0o755)
+            try FileSystem.makeDirectories(path)
         }
         try give(path)
     }

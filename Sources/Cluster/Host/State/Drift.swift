@@ -23,7 +23,7 @@ package struct Drift: ClusterPart {
         }
         guard backend.name == "systemd" else { return }
         for folder in ["covey-server@\(cluster).service.d", "covey-server@.service.d"] {
-            for name in Folder.names(in: "\(folders.root)\(Self.units)/\(folder)") where name.hasSuffix(".conf") {
+            for name in FileSystem.namesIfReadable(in: "\(folders.root)\(Self.units)/\(folder)") where name.hasSuffix(".conf") {
                 if name != "50-inventory.conf" { seen.ownSettings.append("\(Self.units)/\(folder)/\(name)") }
             }
         }
@@ -54,8 +54,8 @@ package struct Drift: ClusterPart {
             }
             + hosted.permissions.problems(wanted).map { .init(kind: .file, what: $0) }
         let client = folders.configuration(cluster) + "/client"
-        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { KeyFile.exists("\(client)/\($0)") }
-        if KeyFile.exists(folders.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
+        let isWhole = ["ca.crt", "client.crt", "client.key"].allSatisfy { FileSystem.exists("\(client)/\($0)") }
+        if FileSystem.exists(folders.tls(cluster)), !isWhole, !inventory.clientCA.isNone {
             seen.differences.append(.init(kind: .file, what: "\(client.dropFirst(folders.root.utf8.count)) is incomplete"))
         }
         seen.differences += certificateDifferences(inventory)
@@ -64,7 +64,7 @@ package struct Drift: ClusterPart {
 
     private func difference(_ file: RenderedFile) -> AgentPB.HostDifference? {
         let path = String(file.path.dropFirst(folders.root.utf8.count))
-        guard let bytes = try? KeyFile.read(file.path).bytes else { return .init(kind: .file, what: "\(path) is missing") }
+        guard let bytes = try? FileSystem.read(file.path) else { return .init(kind: .file, what: "\(path) is missing") }
         let lines = SettingsDifference.lines(there: String(decoding: bytes, as: UTF8.self), wanted: file.text)
         return lines.isEmpty ? nil : .init(kind: .file, what: path, lines: lines)
     }
@@ -113,7 +113,9 @@ package struct Drift: ClusterPart {
         }
         if unit.active == "inactive" || unit.active == "failed" { found.append("the server is stopped") }
         let timer = "\(folders.root)\(Self.units)/timers.target.wants/covey-health@\(cluster).timer"
-        if backend.name == "systemd", found.isEmpty, !KeyFile.exists(timer) { found.append("the health check timer is disabled") }
+        if backend.name == "systemd", found.isEmpty, !FileSystem.exists(timer) {
+            found.append("the health check timer is disabled")
+        }
         return found
     }
 }

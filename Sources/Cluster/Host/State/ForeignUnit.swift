@@ -50,9 +50,9 @@ package struct ForeignUnit: ClusterPart {
         guard let wanted else { return }
         // Made for our own unit, it would give the data to our user at the next boot.
         unsafe unlink("\(folders.root)/etc/tmpfiles.d/covey-\(cluster).conf")
-        try perform { () throws(PKIError) in
-            try KeyFile.makeFolder(folders.records(cluster))
-            try KeyFile.write(Array(wanted.utf8), to: units.record(cluster), mode: 0o600)
+        try perform { () throws(SystemError) in
+            try FileSystem.makeDirectories(folders.records(cluster))
+            try FileSystem.write(Array(wanted.utf8), to: units.record(cluster), mode: 0o600)
         }
         try perform { () throws(SystemError) in try FileSystem.syncParent(of: units.record(cluster)) }
         try perform { () throws(BackendError) in try backend.watchHealth(cluster, true) }
@@ -70,11 +70,11 @@ package struct ForeignUnit: ClusterPart {
     /// The member is down, and its data is about to be changed by the server's user. Whose it was is written down first.
     package func takeData() throws(GRPCStatus) {
         guard name != nil, let owner = keeper.serverOwner else { return }
-        if !KeyFile.exists(ownerRecord) {
+        if !FileSystem.exists(ownerRecord) {
             var status = stat()
             try keeper.check(unsafe stat(places[0], &status), "stat", places[0])
-            try perform { () throws(PKIError) in
-                try KeyFile.write(Array("\(status.st_uid) \(status.st_gid)".utf8), to: ownerRecord, mode: 0o600)
+            try perform { () throws(SystemError) in
+                try FileSystem.write(Array("\(status.st_uid) \(status.st_gid)".utf8), to: ownerRecord, mode: 0o600)
             }
             try perform { () throws(SystemError) in try FileSystem.syncParent(of: ownerRecord) }
         }
@@ -86,7 +86,7 @@ package struct ForeignUnit: ClusterPart {
 
     /// To the user the unit runs as.
     private func giveDataBack() throws(GRPCStatus) {
-        guard let bytes = try? KeyFile.read(ownerRecord).bytes else { return }
+        guard let bytes = try? FileSystem.read(ownerRecord) else { return }
         let ids = String(decoding: bytes, as: UTF8.self).split(separator: " ").compactMap { UInt32($0) }
         guard ids.count == 2 else {
             throw GRPCStatus(
@@ -101,6 +101,6 @@ package struct ForeignUnit: ClusterPart {
         try keeper.check(unsafe lchown(path, user, group), "chown", path)
         var status = stat()
         guard unsafe lstat(path, &status) == 0, status.st_mode & S_IFMT == S_IFDIR else { return }
-        for name in Folder.names(in: path) { try give("\(path)/\(name)", user, group) }
+        for name in FileSystem.namesIfReadable(in: path) { try give("\(path)/\(name)", user, group) }
     }
 }

@@ -8,6 +8,7 @@ import Crypto
 import GRPC
 import Glibc
 import Inventory
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -91,7 +92,7 @@ package struct Holder: ClusterPart {
     /// The bundle that came with the authority, or the one that this host's member trusts; empty when there is neither.
     private func heldBundle(_ role: AuthorityRole) -> [UInt8] {
         for path in ["\(folders.authorities(cluster))/\(role.rawValue).bundle", "\(folders.tls(cluster))/\(role.bundle)"] {
-            if let bytes = try? KeyFile.read(path).bytes { return bytes }
+            if let bytes = try? FileSystem.read(path) { return bytes }
         }
         return []
     }
@@ -125,7 +126,7 @@ package struct Holder: ClusterPart {
             // Recorded before it is handed out, because a certificate that is not in the book could not be revoked.
             try CertificateBook(folders.issued(cluster)).add([.init(leaf, by: role, owner: owner)], now: now)
             // The issuing authority's own certificate is added for those who do not trust the present root yet.
-            return leaf.pem + (try KeyFile.read("\(folders.authorities(cluster))/\(role.rawValue).crt").bytes)
+            return leaf.pem + (try PKIFile.read("\(folders.authorities(cluster))/\(role.rawValue).crt"))
         } catch {
             if case .file = error {
                 throw GRPCStatus(

@@ -80,7 +80,7 @@ package struct HostChecks: HostPart {
     private func parentOfData(_ request: AgentPB.DescribeRequest) -> String {
         var path =
             folders.root + (request.dataDirectory.isEmpty ? "/var/lib/covey/\(request.cluster)" : request.dataDirectory)
-        while !KeyFile.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
+        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex {
             path = String(path[..<slash])
         }
         return path
@@ -130,7 +130,7 @@ package struct HostChecks: HostPart {
 
     /// Whatever the records lack, nobody is told to touch data that a server is using.
     private func emptiness(_ path: String, _ cluster: String, isInUse: Bool) -> AgentPB.Check {
-        guard KeyFile.exists(path + "/member") else { return check("data.empty", .pass, path) }
+        guard FileSystem.exists(path + "/member") else { return check("data.empty", .pass, path) }
         let owner = keeper.cluster(cluster).data.storedOwner().map { "the data of \($0)" } ?? "data"
         if isInUse {
             return check(
@@ -202,7 +202,7 @@ package struct HostChecks: HostPart {
     /// Programs are started from /var/lib/covey/versions.
     private func programsRun(_ parent: String) -> AgentPB.Check {
         var path = folders.versions
-        while !KeyFile.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
+        while !FileSystem.exists(path), let slash = path.lastIndex(of: "/"), slash > path.startIndex { path = String(path[..<slash]) }
         var status = statvfs()
         let isRefused = unsafe statvfs(path, &status) == 0 && status.f_flag & Self.noExecution != 0
         return check(
@@ -223,7 +223,7 @@ package struct HostChecks: HostPart {
 
     private func lines(_ path: String) -> [Substring] {
         // Missing files in /proc say nothing.
-        guard let bytes = try? KeyFile.read(path).bytes else { return [] }
+        guard let bytes = try? FileSystem.read(path) else { return [] }
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").map { $0 }
     }
 

@@ -65,8 +65,8 @@ package final class HostKeeper {
 
     /// The clusters of which this host has records.
     package var clusters: [String] {
-        let known = Folder.names(in: folders.state).filter { isPlainName($0) && KeyFile.exists(folders.ledger($0)) }
-        let configured = Folder.names(in: folders.configurations).filter { name in
+        let known = FileSystem.namesIfReadable(in: folders.state).filter { isPlainName($0) && FileSystem.exists(folders.ledger($0)) }
+        let configured = FileSystem.namesIfReadable(in: folders.configurations).filter { name in
             isPlainName(name) && !known.contains(name) && cluster(name).records.recoveredLedger() != nil
         }
         return (known + configured).sorted()
@@ -150,7 +150,7 @@ package final class HostKeeper {
     /// Finds an unused name that contains the time, so that a file never replaces an earlier one from the same second.
     package static func freeMoment(_ now: Int64, _ paths: (Int64) -> [String]) -> Int64 {
         var moment = now
-        while paths(moment).contains(where: KeyFile.exists) { moment += 1 }
+        while paths(moment).contains(where: FileSystem.exists) { moment += 1 }
         return moment
     }
 

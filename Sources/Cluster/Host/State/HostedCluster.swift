@@ -142,10 +142,10 @@ extension ClusterPart {
 /// Reads a file that may be missing; it then counts as empty.
 enum RecordFile {
     static func text(_ path: String) -> String {
-        (try? KeyFile.read(path).bytes).map { String(decoding: $0, as: UTF8.self) } ?? ""
+        (try? FileSystem.read(path)).map { String(decoding: $0, as: UTF8.self) } ?? ""
     }
 
     static func digest(_ path: String) -> String {
-        (try? KeyFile.read(path).bytes).map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
+        (try? FileSystem.read(path)).map { Hexadecimal.encode(SHA256Digest.hash($0)) } ?? ""
     }
 }

@@ -189,7 +189,7 @@ package struct MemberCertificates: ClusterPart {
         let leaves = leaves(inventory)
         let all = leaves.filter { !$0.holders.isEmpty }
         let isBusy =
-            hosted.records.lastOperation()?.state == "open" || KeyFile.exists(folders.records(cluster) + "/paused")
+            hosted.records.lastOperation()?.state == "open" || FileSystem.exists(folders.records(cluster) + "/paused")
         let rules = RenewalRules(inventory, host.name)
         let due = all.filter { leaf in
             (leaf.problem != nil || now >= leaf.begins) && rules.mayBegin(leaf.age, isBusy: isBusy)
@@ -210,13 +210,13 @@ package struct MemberCertificates: ClusterPart {
         let folder = folders.renewedTLS(order.cluster)
         try noteRenewal(.intent, order.kinds.map(\.rawValue).joined(separator: ", "))
         hosted.generations.remove(folder)
-        try perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o750) }
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o750) }
         try takeGiven(order.kinds, order.inventory, into: folder)
         return try perform { () throws(PKIError) in
             var requests: [AgentPB.SigningRequestFile] = []
             for kind in order.kinds where GivenLeaf.folder(kind, order.inventory) == nil {
                 let key = try PrivateKey.generate()
-                try KeyFile.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
+                try PKIFile.write(key.pem, to: "\(folder)/\(kind.rawValue).key", mode: 0o600)
                 let csr = try SigningRequest.create(key: key, commonName: host.name)
                 requests.append(AgentPB.SigningRequestFile(name: kind.rawValue, pem: csr.pem))
             }
@@ -240,20 +240,20 @@ package struct MemberCertificates: ClusterPart {
                 let isGiven = order.kinds.contains { $0.authority == role && GivenLeaf.folder($0, order.inventory) != nil }
                 if isGiven { continue }
                 var bundle = trusted.first { "\($0.name).crt" == role.bundle }?.pem ?? []
-                if bundle.isEmpty { bundle = try KeyFile.read("\(current)/\(role.bundle)").bytes }
-                try KeyFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
+                if bundle.isEmpty { bundle = try PKIFile.read("\(current)/\(role.bundle)") }
+                try PKIFile.write(bundle, to: "\(next)/\(role.bundle)", mode: 0o644)
             }
             for kind in LeafKind.inUse(order.inventory) {
                 let name = kind.rawValue
                 guard order.kinds.contains(kind) else {
-                    try KeyFile.write(
-                        try KeyFile.read("\(current)/\(name).crt").bytes, to: "\(next)/\(name).crt", mode: 0o644)
-                    try KeyFile.write(
-                        try KeyFile.read("\(current)/\(name).key").bytes, to: "\(next)/\(name).key", mode: 0o600)
+                    try PKIFile.write(
+                        try PKIFile.read("\(current)/\(name).crt"), to: "\(next)/\(name).crt", mode: 0o644)
+                    try PKIFile.write(
+                        try PKIFile.read("\(current)/\(name).key"), to: "\(next)/\(name).key", mode: 0o600)
                     continue
                 }
                 let isGiven = GivenLeaf.folder(kind, order.inventory) != nil
-                guard let pem = isGiven ? try KeyFile.read("\(next)/\(name).crt").bytes : issued.first(where: { $0.name == name })?.pem
+                guard let pem = isGiven ? try PKIFile.read("\(next)/\(name).crt") : issued.first(where: { $0.name == name })?.pem
                 else { throw PKIError.library(what: name, reason: "was not issued") }
                 let chain = try Certificate.chain(pem: pem, source: name)
                 let trusted = try Certificate.load("\(next)/\(kind.authority.bundle)")
@@ -261,7 +261,7 @@ package struct MemberCertificates: ClusterPart {
                 if let problem = kind.problem(chain, key, trusted: trusted, me, order.inventory, now: now) {
                     throw PKIError.library(what: "the new certificate \(name)", reason: problem)
                 }
-                try KeyFile.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
+                try PKIFile.write(pem, to: "\(next)/\(name).crt", mode: 0o644)
                 serials[name] = Hexadecimal.encode(chain[0].serial)
             }
         }
@@ -269,8 +269,8 @@ package struct MemberCertificates: ClusterPart {
         let old = keeper.linkTarget(current)
         let new = hosted.generations.new(serials.values.sorted().first ?? "")
         let proof = LeafProof(cluster: order.cluster, old: old, new: new, serials: serials)
-        try perform { () throws(PKIError) in
-            try KeyFile.write(
+        try perform { () throws(SystemError) in
+            try FileSystem.write(
                 Array(proof.json.text().utf8), to: folders.leafProof(order.cluster), mode: 0o600)
         }
         try perform { () throws(SystemError) in try FileSystem.syncParent(of: folders.leafProof(order.cluster)) }
@@ -282,8 +282,8 @@ package struct MemberCertificates: ClusterPart {
     /// A switch that has not been proven yet.
     package func openProof() -> LeafProof? {
         let path = folders.leafProof(cluster)
-        guard KeyFile.exists(path) else { return nil }
-        guard let bytes = try? KeyFile.read(path).bytes, let json = try? JSONValue(parsing: bytes),
+        guard FileSystem.exists(path) else { return nil }
+        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes),
             let proof = LeafProof(json), keeper.linkTarget(folders.tls(cluster)) == proof.new
         else {
             // The switch did not happen, or somebody has switched again, so there is nothing to prove.
@@ -332,7 +332,7 @@ package struct MemberCertificates: ClusterPart {
     }
 
     func states(_ inventory: Inventory?) -> [AgentPB.CertificateState] {
-        guard let inventory, KeyFile.exists(folders.tls(cluster)) else { return [] }
+        guard let inventory, FileSystem.exists(folders.tls(cluster)) else { return [] }
         return leaves(inventory).map { leaf in
             var state = AgentPB.CertificateState(
                 name: leaf.kind.rawValue, problem: leaf.problem ?? "", due: leaf.due, isExternal: leaf.folder != nil)

@@ -24,7 +24,7 @@ package struct MemberData: ClusterPart {
     func storedOwner() -> LogIdentity? {
         let inventory = hosted.inventory
         let folder = inventory?.walDirectory.map { folders.root + $0 } ?? folders.data(cluster, inventory) + "/member/wal"
-        for name in Folder.names(in: folder).sorted(by: >) where SegmentName(name) != nil {
+        for name in FileSystem.namesIfReadable(in: folder).sorted(by: >) where SegmentName(name) != nil {
             if let owner = LogIdentity(segment: head(folder + "/" + name)) { return owner }
         }
         return nil
@@ -62,7 +62,7 @@ package struct MemberData: ClusterPart {
         if let foreign = foreignData(ledger) { throw refused(foreign) }
         let inventory = hosted.inventory
         let path = keeper.identityFile(cluster, inventory)
-        let hasData = KeyFile.exists(folders.data(cluster, inventory) + "/member")
+        let hasData = FileSystem.exists(folders.data(cluster, inventory) + "/member")
         let token = Identity.token(path)
         if hasData && token != ledger.token && !isOwn(ledger, me) {
             throw refused(
@@ -77,7 +77,7 @@ package struct MemberData: ClusterPart {
         }
         if token != ledger.token {
             try perform { () throws(PKIError) in
-                if let slash = path.lastIndex(of: "/") { try KeyFile.makeFolder(String(path[..<slash]), mode: 0o755) }
+                if let slash = path.lastIndex(of: "/") { try PKIFile.makeDirectories(String(path[..<slash]), mode: 0o755) }
                 try Identity.write(path, cluster, host.name, token: ledger.token)
             }
         }

@@ -15,7 +15,7 @@ package struct MemberFiles: ClusterPart {
     let hosted: HostedCluster
 
     package func makeFolder() throws(GRPCStatus) {
-        try perform { () throws(PKIError) in try KeyFile.makeFolder(folders.configuration(cluster), mode: 0o755) }
+        try perform { () throws(SystemError) in try FileSystem.makeDirectories(folders.configuration(cluster), mode: 0o755) }
     }
 
     /// Only here is a member told to create a cluster. The ledger decides it, never the answers of other members.
@@ -68,12 +68,12 @@ package struct MemberFiles: ClusterPart {
     }
 
     package func put(_ file: RenderedFile) throws(GRPCStatus) -> Bool {
-        if let there = try? KeyFile.read(file.path).bytes, there == Array(file.text.utf8) { return false }
-        try perform { () throws(PKIError) in
+        if let there = try? FileSystem.read(file.path), there == Array(file.text.utf8) { return false }
+        try perform { () throws(SystemError) in
             if let slash = file.path.lastIndex(of: "/") {
-                try KeyFile.makeFolder(String(file.path[..<slash]), mode: 0o755)
+                try FileSystem.makeDirectories(String(file.path[..<slash]), mode: 0o755)
             }
-            try KeyFile.write(Array(file.text.utf8), to: file.path, mode: 0o644)
+            try FileSystem.write(Array(file.text.utf8), to: file.path, mode: 0o644)
         }
         return true
     }
@@ -84,8 +84,8 @@ package struct MemberFiles: ClusterPart {
         let isOwn = inventory.dataDirectory != "/var/lib/covey/\(inventory.name)" || backend.name == "processes"
         let promises = backend.name == "processes" ? [folders.promises(inventory.name)] : []
         let all = (isOwn ? [data] : []) + promises + (inventory.walDirectory.map { [folders.root + $0] } ?? [])
-        for folder in all where !KeyFile.exists(folder) {
-            try perform { () throws(PKIError) in try KeyFile.makeFolder(folder, mode: 0o755) }
+        for folder in all where !FileSystem.exists(folder) {
+            try perform { () throws(SystemError) in try FileSystem.makeDirectories(folder, mode: 0o755) }
             try keeper.check(unsafe chmod(folder, 0o700), "chmod", folder)
             try keeper.give(folder)
             try DataPlaces.openWay(to: folder, keeper)
@@ -102,7 +102,7 @@ package struct MemberFiles: ClusterPart {
         ])
         // Nothing depends on this file: the journal and STATUS= say the same.
         try? makeFolder()
-        try? KeyFile.write(
+        try? FileSystem.write(
             Array(PrettyJSON.text(json).utf8), to: folders.convergenceNews(inventory.name), mode: 0o644)
     }
 
@@ -110,10 +110,10 @@ package struct MemberFiles: ClusterPart {
     func ownSettings() throws(OwnSetting.Refusal) -> [OwnSetting] {
         let folder = folders.ownSettings(cluster)
         var all: [OwnSetting] = []
-        for name in Folder.names(in: folder) where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
+        for name in FileSystem.namesIfReadable(in: folder) where name.hasSuffix(".yaml") && !name.hasPrefix(".") {
             let path = "\(folder)/\(name)"
             let bytes: [UInt8]
-            do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch { throw OwnSetting.Refusal(description: "\(error)") }
+            do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw OwnSetting.Refusal(description: "\(error)") }
             let root: YAMLNode?
             do throws(YAMLError) { root = try YAMLNode.parse(bytes) } catch {
                 throw OwnSetting.Refusal(description: "\(path):\(error.line): \(error.problem)")
@@ -148,11 +148,11 @@ package struct MemberFiles: ClusterPart {
         if hosted.inventory?.engine.program != nil {
             let files = try wantedFiles(forNextStart: true)
             hosted.server.noteRunning(try perform { () throws(BackendError) in try backend.state(cluster) }, files)
-            for file in files where file.path.hasSuffix("/server.yaml") && KeyFile.exists(file.path) { _ = try put(file) }
+            for file in files where file.path.hasSuffix("/server.yaml") && FileSystem.exists(file.path) { _ = try put(file) }
         }
         guard backend.name == "systemd", let inventory = hosted.inventory else { return }
         let file = HostFiles.dropIn(inventory, program: unitProgram())
-        guard KeyFile.exists(folders.root + file.path) else { return }
+        guard FileSystem.exists(folders.root + file.path) else { return }
         if try put(RenderedFile(path: folders.root + file.path, text: file.text)) {
             try perform { () throws(BackendError) in try backend.reload() }
         }

@@ -6,6 +6,7 @@ import Crypto
 import GRPC
 import Glibc
 import Inventory
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -24,7 +25,7 @@ package struct MemberProgram: ClusterPart {
         let program = keeper.linkTarget("/proc/\(unit.mainProcess)/exe")
         if !program.isEmpty { return slotName(program.hasSuffix(" (deleted)") ? String(program.dropLast(10)) : program) }
         // For hosts that hide the processes of other users from the agent.
-        guard let bytes = try? KeyFile.read(folders.startedSlot(cluster)).bytes, !bytes.isEmpty else { return nil }
+        guard let bytes = try? FileSystem.read(folders.startedSlot(cluster)), !bytes.isEmpty else { return nil }
         return String(decoding: bytes, as: UTF8.self)
     }
 
@@ -36,9 +37,9 @@ package struct MemberProgram: ClusterPart {
     /// Called after an order to start: records the program that will run.
     package func noteStarted() throws(GRPCStatus) {
         let slot = activeSlot() ?? ""
-        guard slot != "" || KeyFile.exists(folders.startedSlot(cluster)) else { return }
-        try perform { () throws(PKIError) in
-            try KeyFile.write(Array(slot.utf8), to: folders.startedSlot(cluster), mode: 0o600)
+        guard slot != "" || FileSystem.exists(folders.startedSlot(cluster)) else { return }
+        try perform { () throws(SystemError) in
+            try FileSystem.write(Array(slot.utf8), to: folders.startedSlot(cluster), mode: 0o600)
         }
     }
 
@@ -110,10 +111,10 @@ package struct MemberProgram: ClusterPart {
     package func installUpload(_ sha256: String, _ header: AgentPB.StepHeader) throws(GRPCStatus) -> Slot {
         if let there = keeper.slots.slot(sha256: sha256) { return there }
         let place = "\(folders.versions)/.incoming-\(sha256)"
-        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil, let manifest = try? KeyFile.read(place + "/manifest").bytes
+        guard sha256.utf8.count == 64, Hexadecimal.decode(sha256) != nil, let manifest = try? FileSystem.read(place + "/manifest")
         else { throw GRPCStatus(.failedPrecondition, "no binary with SHA-256 \(sha256.prefix(12)) was uploaded to \(host.name)") }
         // Without the file the program is unsigned; a damaged file counts as a wrong signature.
-        let signature = (try? KeyFile.read(place + "/manifest.sig").bytes).map { SignatureFile.parse($0) ?? [0] } ?? []
+        let signature = (try? FileSystem.read(place + "/manifest.sig")).map { SignatureFile.parse($0) ?? [0] } ?? []
         let (_, signer) = try admit(manifest, signature, header)
         return try perform { () throws(SlotFailure) in
             try keeper.slots.install(sha256, signer: signer, now: now) { keeper.crashPoint($0) }
@@ -144,7 +145,7 @@ package struct MemberProgram: ClusterPart {
 
     /// Lets the program check the existing configuration, so that settings it no longer has are found before anything is restarted.
     package func checkConfiguration(_ slot: Slot) throws(GRPCStatus) {
-        guard slot.manifest.engine == "covey", let bytes = try? KeyFile.read(folders.configuration(cluster) + "/server.yaml").bytes
+        guard slot.manifest.engine == "covey", let bytes = try? FileSystem.read(folders.configuration(cluster) + "/server.yaml")
         else { return }
         let reason = try perform { () throws(PKIError) in
             try ProgramTrial(backend).refusal(keeper.slots.path(slot), configuration: bytes, copiedTo: folders.versions)

@@ -4,6 +4,7 @@
 
 import Crypto
 import Inventory
+import Linux
 import Operations
 import Protobuf
 
@@ -34,7 +35,7 @@ package struct MemberServer: ClusterPart {
     private var boot: String {
         let path = "/proc/sys/kernel/random/boot_id"
         // Without this, a process id that is reused after a reboot could cause an unnecessary restart.
-        return (try? KeyFile.read(path).bytes).map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
+        return (try? FileSystem.read(path)).map { String(decoding: $0, as: UTF8.self).filter { !$0.isWhitespace } } ?? "-"
     }
 
     /// The settings in a member's files on disk that a running server would need to know. Nil when there are no files.
@@ -42,7 +43,7 @@ package struct MemberServer: ClusterPart {
         var lines: [String] = []
         var isThere = false
         for file in files {
-            guard let bytes = try? KeyFile.read(file.path).bytes else { continue }
+            guard let bytes = try? FileSystem.read(file.path) else { continue }
             isThere = true
             lines += Self.settings(String(decoding: bytes, as: UTF8.self))
         }
@@ -62,7 +63,7 @@ package struct MemberServer: ClusterPart {
         let process = "\(boot) \(unit.mainProcess)"
         if let known = hosted.running, known.process == process { return known }
         // A record that cannot be read was not written by an agent that knew this process.
-        let bytes = try? KeyFile.read(record()).bytes
+        let bytes = try? FileSystem.read(record())
         if let known = bytes.flatMap({ RunningSettings(String(decoding: $0, as: UTF8.self)) }), known.process == process {
             hosted.running = known
             return known
@@ -71,7 +72,7 @@ package struct MemberServer: ClusterPart {
         let found = RunningSettings(process: process, settings: there)
         hosted.running = found
         // On a full disk it is at least remembered while this agent runs.
-        try? KeyFile.write(Array(found.text.utf8), to: record(), mode: 0o600)
+        try? FileSystem.write(Array(found.text.utf8), to: record(), mode: 0o600)
         return found
     }
 

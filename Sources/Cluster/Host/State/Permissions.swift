@@ -46,10 +46,10 @@ package struct Permissions: ClusterPart {
         let rendered = files.map(\.path).filter { $0.hasPrefix(own + "/") }
         // Keys are looked after with their certificates.
         let open = [(own, ".crl"), (tls, ".crt")].flatMap { folder, ending in
-            Folder.names(in: folder).filter { $0.hasSuffix(ending) }.sorted().map { "\(folder)/\($0)" }
+            FileSystem.namesIfReadable(in: folder).filter { $0.hasSuffix(ending) }.sorted().map { "\(folder)/\($0)" }
         }
         let closable = [folders.configurations, own, tls].map { ($0, true) }
-        return (closable + (rendered + open + [folders.admission(cluster)]).map { ($0, false) }).filter { KeyFile.exists($0.0) }
+        return (closable + (rendered + open + [folders.admission(cluster)]).map { ($0, false) }).filter { FileSystem.exists($0.0) }
     }
 
     private func dataFolders() -> [String] {
@@ -66,10 +66,12 @@ package struct Permissions: ClusterPart {
         var (all, next) = ([folder], 0)
         while next < all.count, all.count < entriesMax {
             // A disk of its own has a folder that is the file system's.
-            if isFolder(all[next]) { all += Folder.names(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" } }
+            if isFolder(all[next]) {
+                all += FileSystem.namesIfReadable(in: all[next]).filter { $0 != "lost+found" }.map { "\(all[next])/\($0)" }
+            }
             next += 1
         }
-        return all.filter(KeyFile.exists)
+        return all.filter(FileSystem.exists)
     }
 
     private static func isFolder(_ path: String) -> Bool {

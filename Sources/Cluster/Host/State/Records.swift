@@ -19,8 +19,8 @@ package struct Records: ClusterPart {
     /// The tokens of clusters that were given up or ended. A record that cannot be read gets a token that nobody has.
     func voidedTokens() -> [String] {
         let folder = folders.records(cluster)
-        return Folder.names(in: folder).filter { $0.hasPrefix("ledger.json.void-") }.sorted().map { name in
-            guard let bytes = try? KeyFile.read("\(folder)/\(name)").bytes, let json = try? JSONValue(parsing: bytes),
+        return FileSystem.namesIfReadable(in: folder).filter { $0.hasPrefix("ledger.json.void-") }.sorted().map { name in
+            guard let bytes = try? FileSystem.read("\(folder)/\(name)"), let json = try? JSONValue(parsing: bytes),
                 let ledger = Ledger(json)
             else { return "" }
             return ledger.token
@@ -31,18 +31,18 @@ package struct Records: ClusterPart {
 
     package func keep(_ ledger: Ledger) throws(GRPCStatus) {
         try perform { () throws(PKIError) in
-            try KeyFile.makeFolder(folders.records(ledger.cluster))
+            try PKIFile.makeDirectories(folders.records(ledger.cluster))
             try ledger.save(folders.ledger(ledger.cluster))
             // A copy for readers who may not open the records. It contains no secrets.
-            try KeyFile.makeFolder(folders.configuration(ledger.cluster), mode: 0o755)
-            try KeyFile.write(Array(PrettyJSON.text(ledger.json).utf8), to: folders.ledgerCopy(ledger.cluster), mode: 0o644)
+            try PKIFile.makeDirectories(folders.configuration(ledger.cluster), mode: 0o755)
+            try PKIFile.write(Array(PrettyJSON.text(ledger.json).utf8), to: folders.ledgerCopy(ledger.cluster), mode: 0o644)
         }
     }
 
     /// Nil when nothing here knows of an existing cluster, or when the cluster was given up.
     func recoveredLedger() -> Ledger? {
         // A missing or invalid copy says nothing.
-        let copy = (try? KeyFile.read(folders.ledgerCopy(cluster)).bytes).flatMap { Ledger(text: String(decoding: $0, as: UTF8.self)) }
+        let copy = (try? FileSystem.read(folders.ledgerCopy(cluster))).flatMap { Ledger(text: String(decoding: $0, as: UTF8.self)) }
         guard let found = copy ?? configuredLedger(), found.cluster == cluster, !voidedTokens().contains(found.token)
         else { return nil }
         // If it cannot be written, it will be restored again next time.
@@ -55,7 +55,7 @@ package struct Records: ClusterPart {
     /// other members are not known.
     private func configuredLedger() -> Ledger? {
         guard let inventory = hosted.inventory, let owner = hosted.data.storedOwner(),
-            let bytes = try? KeyFile.read(folders.configuration(cluster) + "/server.yaml").bytes
+            let bytes = try? FileSystem.read(folders.configuration(cluster) + "/server.yaml")
         else { return nil }
         var settings: [Substring: String] = [:]
         for line in String(decoding: bytes, as: UTF8.self).split(separator: "\n") {
@@ -76,8 +76,8 @@ package struct Records: ClusterPart {
     }
 
     package func ledger() throws(GRPCStatus) -> Ledger? {
-        guard KeyFile.exists(folders.ledger(cluster)) else { return recoveredLedger() }
-        guard let bytes = try? KeyFile.read(folders.ledger(cluster)).bytes, let json = try? JSONValue(parsing: bytes),
+        guard FileSystem.exists(folders.ledger(cluster)) else { return recoveredLedger() }
+        guard let bytes = try? FileSystem.read(folders.ledger(cluster)), let json = try? JSONValue(parsing: bytes),
             let ledger = Ledger(json)
         else {
             throw GRPCStatus(
@@ -88,17 +88,17 @@ package struct Records: ClusterPart {
 
     package func lastOperation() -> AgentPB.Operation? {
         // A cluster without this file was never claimed.
-        guard let bytes = try? KeyFile.read(folders.operation(cluster)).bytes else { return nil }
+        guard let bytes = try? FileSystem.read(folders.operation(cluster)) else { return nil }
         return try? AgentPB.Operation(decoding: bytes.dropFirst(0).map { $0 })
     }
 
     func save(_ operation: AgentPB.Operation) throws(GRPCStatus) {
         var bytes: [UInt8] = []
         operation.append(to: &bytes)
-        try perform { () throws(PKIError) in
-            try KeyFile.makeFolder(folders.records(cluster))
-            try KeyFile.write(bytes, to: folders.operation(cluster), mode: 0o600)
-            try PKIFile.syncParent(of: folders.operation(cluster))
+        try perform { () throws(SystemError) in
+            try FileSystem.makeDirectories(folders.records(cluster))
+            try FileSystem.write(bytes, to: folders.operation(cluster), mode: 0o600)
+            try FileSystem.syncParent(of: folders.operation(cluster))
         }
     }
 
@@ -106,7 +106,7 @@ package struct Records: ClusterPart {
         let path = folders.journal(cluster)
         if hosted.journal == nil {
             try perform { () throws(PKIError) in
-                try KeyFile.makeFolder(folders.records(cluster))
+                try PKIFile.makeDirectories(folders.records(cluster))
                 hosted.journal = try StepJournal(path)
             }
         }

@@ -33,7 +33,7 @@ enum RevocationFile {
         if let there = try? RevocationList.load(path), there.count == bytes.count, bytes.allSatisfy(there.contains) { return }
         let signer = try CertificateAuthority.create(name: "revoked here", now: now, validitySeconds: 10 * year)
         let list = try signer.revoke(bytes, number: UInt64(clamping: now), now: now, validitySeconds: 10 * year)
-        try KeyFile.write(list.pem, to: path, mode: 0o644)
+        try PKIFile.write(list.pem, to: path, mode: 0o644)
     }
 }
 

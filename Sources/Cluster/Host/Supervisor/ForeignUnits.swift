@@ -16,14 +16,14 @@ package struct ForeignUnits: Sendable {
 
     /// Nil for a member that runs as ours.
     func name(_ cluster: String) -> String? {
-        guard let bytes = try? KeyFile.read(record(cluster)).bytes, !bytes.isEmpty else { return nil }
+        guard let bytes = try? FileSystem.read(record(cluster)), !bytes.isEmpty else { return nil }
         return String(decoding: bytes, as: UTF8.self)
     }
 
     /// A unit in /etc/systemd/system cannot be masked, so one that must not start has a condition that never holds.
     private func fence(_ unit: String) -> String { "\(folders.root)/etc/systemd/system/\(unit).d/50-covey.conf" }
 
-    func isFenced(_ unit: String) -> Bool { KeyFile.exists(fence(unit)) }
+    func isFenced(_ unit: String) -> Bool { FileSystem.exists(fence(unit)) }
 
     func setFenced(_ unit: String, _ cluster: String, _ on: Bool) throws(PKIError) {
         let path = fence(unit)
@@ -40,7 +40,7 @@ package struct ForeignUnits: Sendable {
             ConditionPathExists=/etc/covey/\(cluster)/\(unit).may-start
 
             """
-        try KeyFile.makeFolder(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
-        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+        try PKIFile.makeDirectories(String(path[..<(path.lastIndex(of: "/") ?? path.endIndex)]), mode: 0o755)
+        try PKIFile.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

@@ -39,7 +39,7 @@ package final class ProcessBackend: ServiceBackend {
         self.folders = folders
         self.program = program
         // Without a readable file, no server was ever enabled here.
-        guard let bytes = try? KeyFile.read(file).bytes, let json = try? JSONValue(parsing: bytes) else { return }
+        guard let bytes = try? FileSystem.read(file), let json = try? JSONValue(parsing: bytes) else { return }
         for member in json.members ?? [] {
             var service = Service()
             service.isEnabled = member.value["enabled"]?.bool ?? false
@@ -58,9 +58,9 @@ package final class ProcessBackend: ServiceBackend {
                     name,
                     .object([.init("enabled", .bool(service.isEnabled)), .init("masked", .bool(service.isMasked))]))
             })
-        do throws(PKIError) {
-            try KeyFile.makeFolder(folders.state)
-            try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: file, mode: 0o600)
+        do throws(SystemError) {
+            try FileSystem.makeDirectories(folders.state)
+            try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: file, mode: 0o600)
         } catch { throw BackendError(description: "\(error)") }
     }
 

@@ -22,7 +22,7 @@ package enum AuditReading {
     }
 
     package static func read(_ folder: String, _ segment: UInt64) throws(PKIError) -> [UInt8] {
-        try KeyFile.read("\(folder)/\(AuditChain.name(segment))").bytes
+        try PKIFile.read("\(folder)/\(AuditChain.name(segment))")
     }
 
     /// The last records as they are on the disk, oldest first.

@@ -25,7 +25,7 @@ package struct InventoryFile {
 
     package static func read(_ path: String) throws(Failure) -> InventoryFile {
         let bytes: [UInt8]
-        do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch {
+        do throws(PKIError) { bytes = try PKIFile.read(path) } catch {
             throw Failure(lines: ["\(path): \(reason(error))"])
         }
         return try parse(bytes, path)

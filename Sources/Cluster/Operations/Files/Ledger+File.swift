@@ -12,7 +12,7 @@ import Primitives
 
 extension Ledger {
     package func save(_ path: String) throws(PKIError) {
-        try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        try PKIFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
         try PKIFile.syncParent(of: path)
     }
 
@@ -28,8 +28,8 @@ extension Ledger {
 /// Tells which engine wrote the data in a folder, because the other engine must not be started on it.
 package enum DataFolder {
     package static func engine(_ data: String) -> String {
-        if KeyFile.exists(data + "/member/covey.json") { return "covey" }
-        return KeyFile.exists(data + "/member/snap/db") ? "etcd" : ""
+        if FileSystem.exists(data + "/member/covey.json") { return "covey" }
+        return FileSystem.exists(data + "/member/snap/db") ? "etcd" : ""
     }
 }
 
@@ -39,13 +39,13 @@ package enum Identity {
         let json = JSONValue.object([
             .init("cluster", .string(cluster)), .init("member", .string(member)), .init("token", .string(token)),
         ])
-        try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
+        try PKIFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600)
         try PKIFile.syncParent(of: path)
     }
 
     package static func token(_ path: String) -> String? {
         // Without a readable file, nobody knows whose data it is.
-        guard let bytes = try? KeyFile.read(path).bytes, let json = try? JSONValue(parsing: bytes) else { return nil }
+        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes) else { return nil }
         return json["token"]?.string
     }
 }

@@ -8,7 +8,7 @@ import Linux
 extension LogIdentity {
     /// Nil when there is no readable log.
     package init?(log folder: String) {
-        for name in Folder.names(in: folder).sorted(by: >) where SegmentName(name) != nil {
+        for name in FileSystem.namesIfReadable(in: folder).sorted(by: >) where SegmentName(name) != nil {
             guard let owner = LogIdentity(segment: Self.head(folder + "/" + name)) else { continue }
             self = owner
             return

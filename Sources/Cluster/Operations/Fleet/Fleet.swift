@@ -39,7 +39,7 @@ package final class Fleet: Sendable {
         let text: String
         let identity: FleetIdentity
         do throws(PKIError) {
-            text = String(decoding: try KeyFile.read(file.path).bytes, as: UTF8.self)
+            text = String(decoding: try PKIFile.read(file.path), as: UTF8.self)
             identity = try .ofOperator(folder, file.inventory)
         } catch { throw FleetFailure(text: "\(error)") }
         try self.init(file, text, identity, loop, soak: soak, budget: budget, interruption: interruption)

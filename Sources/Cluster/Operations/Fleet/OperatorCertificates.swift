@@ -9,7 +9,7 @@ import Linux
 extension FleetAuthorities {
     /// For commands that only look. An operator who has only looked for a month must still be able to see the cluster.
     package static func renewOperator(_ folder: StateFolder, _ inventory: Inventory) {
-        guard KeyFile.exists(operatorFolder(folder) + "/agent.crt"), areHere(folder) else { return }
+        guard FileSystem.exists(operatorFolder(folder) + "/agent.crt"), areHere(folder) else { return }
         do throws(PKIError) {
             for event in try FleetAuthorities(folder, inventory).events { EventLines(inventory).tell(event) }
         } catch {

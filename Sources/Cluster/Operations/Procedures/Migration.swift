@@ -5,6 +5,7 @@
 import AgentAPI
 import Crypto
 import Inventory
+import Linux
 import Planner
 import Primitives
 import Protobuf
@@ -90,15 +91,15 @@ extension Fleet {
     /// Writes the new engine into the inventory file, unless the file was changed since the operation began.
     fileprivate func keepEngine() throws(FleetFailure) {
         let (path, engine) = (file.path, inventory.engine.name)
-        do throws(PKIError) {
-            let there = try KeyFile.read(path)
+        do throws(SystemError) {
+            let there = try FileSystem.readWithMode(path)
             let written = String(decoding: there.bytes, as: UTF8.self)
             if written == text { return }
             // A file that is no longer valid, or was changed, is left to its author.
             guard let other = try? InventoryFile.parse(there.bytes, path), let changed = try? other.with(engine: engine, written).1,
                 changed == text
             else { return events.tell("! \(path) was modified during the migration: make sure that it specifies engine: \(engine)") }
-            try KeyFile.write(Array(changed.utf8), to: path, mode: there.mode & 0o777)
+            try FileSystem.write(Array(changed.utf8), to: path, mode: there.mode & 0o777)
             events.tell("updated \(path) to engine: \(engine)")
         } catch { throw FleetFailure(code: 3, text: "\(error)\nNothing was changed.") }
     }

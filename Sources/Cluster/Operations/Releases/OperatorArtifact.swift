@@ -40,19 +40,19 @@ package struct OperatorArtifact: Sendable {
         self.path = path
         let manifestPath = Self.manifestPath(path)
         let signaturePath = Self.signaturePath(path)
-        guard KeyFile.exists(manifestPath) else {
-            guard !KeyFile.exists(signaturePath) else { throw SlotFailure("\(signaturePath) exists, but \(manifestPath) is missing") }
+        guard FileSystem.exists(manifestPath) else {
+            guard !FileSystem.exists(signaturePath) else { throw SlotFailure("\(signaturePath) exists, but \(manifestPath) is missing") }
             manifest = try Self.describe(path, facts)
             text = Array(manifest.text.utf8)
             signature = []
             return
         }
         do throws(PKIError) {
-            text = try KeyFile.read(manifestPath).bytes
+            text = try PKIFile.read(manifestPath)
             guard let read = ArtifactManifest(text) else { throw PKIError.library(what: manifestPath, reason: "is not a manifest") }
             manifest = read
-            if KeyFile.exists(signaturePath) {
-                guard let parsed = SignatureFile.parse(try KeyFile.read(signaturePath).bytes) else {
+            if FileSystem.exists(signaturePath) {
+                guard let parsed = SignatureFile.parse(try PKIFile.read(signaturePath)) else {
                     throw PKIError.library(what: signaturePath, reason: "is not a signature: 64 bytes in base64 are expected")
                 }
                 signature = parsed

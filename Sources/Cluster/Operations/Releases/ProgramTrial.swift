@@ -33,7 +33,7 @@ package enum ProgramTrial: Sendable {
     package func refusal(_ path: String, configuration bytes: [UInt8], copiedTo folder: String) throws(PKIError) -> String? {
         let place = if case .child = self { "/tmp" } else { folder }
         let configuration = "\(place)/.covey-configuration-\(Hexadecimal.encode(SecureRandom.bytes(8)))"
-        try KeyFile.write(bytes, to: configuration, mode: 0o644)
+        try PKIFile.write(bytes, to: configuration, mode: 0o644)
         defer { unsafe unlink(configuration) }
         guard let answer = ask(path, ["server", "--config-file", configuration, "--check-config"]) else {
             return "the binary cannot be executed"

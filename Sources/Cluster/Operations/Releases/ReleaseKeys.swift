@@ -19,7 +19,7 @@ package struct ReleaseKeys: Sendable {
             if let key = PublicKeyText.key(text) { keys.append((name, key)) }
         }
         guard !folder.isEmpty else { return }
-        for file in Folder.names(in: folder) where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
+        for file in FileSystem.namesIfReadable(in: folder) where file.hasSuffix(".pub") || file.hasSuffix(".pem") {
             do throws(PKIError) {
                 let key = try Self.load("\(folder)/\(file)")
                 keys.append((String(file.dropLast(4)), key))
@@ -28,7 +28,7 @@ package struct ReleaseKeys: Sendable {
     }
 
     package static func load(_ path: String) throws(PKIError) -> PrivateKey {
-        let bytes = try KeyFile.read(path).bytes
+        let bytes = try PKIFile.read(path)
         let line = String(decoding: bytes, as: UTF8.self).prefix { !$0.isWhitespace }
         if let key = PublicKeyText.key(String(line)) { return key }
         let key = try PrivateKey.publicKey(pem: bytes, source: path)

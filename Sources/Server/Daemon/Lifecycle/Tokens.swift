@@ -3,6 +3,7 @@
 import CLI
 import Crypto
 import JSON
+import Linux
 import Primitives
 import StateMachine
 
@@ -25,7 +26,7 @@ struct JWTTokens: TokenSigner {
             let publicFile = options["pub-key"] ?? "", privateFile = options["priv-key"] ?? ""
             if algorithm.isSymmetric {
                 guard !privateFile.isEmpty else { throw Failure(description: "auth: missing secret key file (priv-key)") }
-                let secret = TokenKey.secret(try KeyFile.read(privateFile).bytes)
+                let secret = TokenKey.secret(try FileSystem.read(privateFile))
                 signer = try JWTSigner(algorithm, secret)
                 verifier = try JWTVerifier(algorithm, secret)
                 return
@@ -36,7 +37,7 @@ struct JWTTokens: TokenSigner {
                 guard let pair else { throw Failure(description: "auth: missing public key file (pub-key)") }
                 verifier = try JWTVerifier(algorithm, .pair(pair))
             } else {
-                let key = try PrivateKey.publicKey(pem: try KeyFile.read(publicFile).bytes, source: publicFile)
+                let key = try PrivateKey.publicKey(pem: try FileSystem.read(publicFile), source: publicFile)
                 verifier = try JWTVerifier(algorithm, .pair(key))
             }
         } catch let error as Failure { throw error } catch { throw Failure(description: "auth: \(error)") }

@@ -80,7 +80,7 @@ private struct AdoptCommand {
     }
 
     func run() throws -> Int32 {
-        let there = KeyFile.exists(path) ? try InventoryFile.read(path).inventory : nil
+        let there = FileSystem.exists(path) ? try InventoryFile.read(path).inventory : nil
         let name = there?.name ?? values.text("name")
         guard isPlainName(name) else { throw FleetFailure(code: 2, text: "\"\(name)\" is not a valid name for a cluster") }
         let draft = AdoptionDraft(name, try members())
@@ -143,7 +143,7 @@ private struct AdoptCommand {
             throw FleetFailure(code: 3, text: "values reported by the hosts would inject hooks into the inventory. Nothing was changed.")
         }
         // What is refused may never become one: nothing is left behind that looks like a cluster.
-        if draft.refusals.isEmpty { try KeyFile.write(Array(draft.text.utf8), to: path, mode: 0o644) }
+        if draft.refusals.isEmpty { try FileSystem.write(Array(draft.text.utf8), to: path, mode: 0o644) }
         return inventory
     }
 
@@ -214,12 +214,12 @@ private struct AdoptCommand {
 
     /// The operator is who has been the operator so far.
     private func keepCredentials(_ folder: StateFolder) throws {
-        try KeyFile.makeFolder(folder.client)
+        try FileSystem.makeDirectories(folder.client)
         for (from, name, mode) in [
             (credentials.trustedCA, "ca.crt", UInt32(0o644)), (credentials.certificate, "client.crt", 0o644),
             (credentials.key, "client.key", 0o600),
         ] {
-            try KeyFile.write(try KeyFile.read(from).bytes, to: "\(folder.client)/\(name)", mode: mode)
+            try FileSystem.write(try FileSystem.read(from), to: "\(folder.client)/\(name)", mode: mode)
         }
     }
 }

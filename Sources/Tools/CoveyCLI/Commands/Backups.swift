@@ -147,7 +147,7 @@ private struct BackupDesk {
             return 0
         }
         if let path = given("to") {
-            guard !KeyFile.exists(path) else { throw Unclear(description: "\(path) exists; choose another name, or remove it") }
+            guard !FileSystem.exists(path) else { throw Unclear(description: "\(path) exists; choose another name, or remove it") }
             let restored = try archive.restore(chain, with: identities, to: path)
             if command.values.asJSON {
                 Output.json([

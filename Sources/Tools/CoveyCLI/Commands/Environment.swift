@@ -4,6 +4,7 @@ import AgentAPI
 import CLI
 import Certificates
 import Crypto
+import Linux
 import Operations
 
 extension Verb {
@@ -11,7 +12,7 @@ extension Verb {
         Command("env", Options.inventory, "print environment variables for etcdctl", options: Options.usual)
     ) { command in
         FleetAuthorities.renewOperator(command.folder, command.inventory)
-        guard command.inventory.clientCA.isNone || KeyFile.exists(command.folder.client + "/client.crt") else {
+        guard command.inventory.clientCA.isNone || FileSystem.exists(command.folder.client + "/client.crt") else {
             return command.reported { () throws(FleetFailure) in
                 throw FleetFailure(
                     code: 3,

@@ -75,10 +75,10 @@ extension FleetCommand {
                 code: 2, text: "specify a recipient with --to; `age-keygen -o key.txt` generates a key and prints its public key")
         }
         let path = values.text("output-file").isEmpty ? "\(inventory.name)-authorities.tar.age" : values.text("output-file")
-        guard !KeyFile.exists(path) else { throw FleetFailure(code: 3, text: "\(path) already exists and will not be overwritten") }
+        guard !FileSystem.exists(path) else { throw FleetFailure(code: 3, text: "\(path) already exists and will not be overwritten") }
         do throws(PKIError) {
             let files = try AuthorityArchive.files(of: folder)
-            try KeyFile.write(AuthorityArchive.sealed(files, to: recipients), to: path, mode: 0o600)
+            try PKIFile.write(AuthorityArchive.sealed(files, to: recipients), to: path, mode: 0o600)
         } catch { throw FleetFailure(text: "\(error)") }
         if Output.isForPrograms.isMarked {
             Output.json(["file": .string(path), "recipients": .array(recipients.map { .string($0.description) })])
@@ -98,7 +98,7 @@ extension FleetCommand {
             throw FleetFailure(code: 2, text: "\(error)")
         }
         do throws(PKIError) {
-            let archive = try AuthorityArchive(sealed: try KeyFile.read(path).bytes, identities, source: path)
+            let archive = try AuthorityArchive(sealed: try PKIFile.read(path), identities, source: path)
             try archive.place(in: folder, of: inventory.name)
         } catch { throw FleetFailure(code: 3, text: "\(error). Nothing was changed") }
         Output.error(

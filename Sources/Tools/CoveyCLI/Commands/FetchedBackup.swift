@@ -41,7 +41,7 @@ struct BackupFetch {
     /// Whether the arguments ask for a backup in a target instead of a snapshot file.
     static func isMeant(_ command: FleetCommand) -> Bool {
         // An argument that names an existing file means that file.
-        if let word = command.words.first, word != "latest", KeyFile.exists(word) { return false }
+        if let word = command.words.first, word != "latest", FileSystem.exists(word) { return false }
         return command.words.first == "latest" || ["target", "identity", "at", "revision"].contains(where: command.values.isSet)
     }
 
@@ -56,7 +56,7 @@ struct BackupFetch {
         }
         if case .suspect(let why) = chain.base.state { events.tell("this backup is suspect: \(why)") }
         let files = try archive.operatorFiles(of: chain.base, with: identities)
-        try KeyFile.makeFolder(folder.root)
+        try FileSystem.makeDirectories(folder.root)
         let name = chain.base.name.short
         let path = "\(folder.root)/backup-\(name)-\(Hexadecimal.encode(SecureRandom.bytes(4))).db"
         // The hosts get their identity while the backup is on its way.
@@ -91,7 +91,7 @@ struct BackupFetch {
 
     /// An operator who was admitted by another one has no authorities and needs none.
     var isOperators: Bool {
-        FleetAuthorities.areHere(folder) || KeyFile.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt")
+        FleetAuthorities.areHere(folder) || FileSystem.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt")
     }
 
     private func takeAuthorities(_ files: [BundledFile]) throws {

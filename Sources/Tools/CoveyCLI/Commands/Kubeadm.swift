@@ -36,10 +36,10 @@ extension Verb {
         do throws(PKIError) {
             let key = try PrivateKey.generate()
             let (trusted, leaf) = try FleetAuthorities.areHere(folder) ? byFleet(inventory, folder, key) : byLocal(inventory, folder, key)
-            try KeyFile.makeFolder(output)
-            try KeyFile.write(trusted, to: output + "/ca.crt", mode: 0o644)
-            try KeyFile.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
-            try KeyFile.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
+            try PKIFile.makeDirectories(output)
+            try PKIFile.write(trusted, to: output + "/ca.crt", mode: 0o644)
+            try PKIFile.write(key.pem, to: output + "/apiserver-etcd-client.key", mode: 0o600)
+            try PKIFile.write(leaf.pem, to: output + "/apiserver-etcd-client.crt", mode: 0o644)
         } catch {
             Output.problem("\(error)", of: "kubeadm")
             return 1
@@ -112,7 +112,7 @@ extension Verb {
 
     /// Whether the cluster was made by `covey up`.
     private static func isLocal(_ inventory: Inventory, _ folder: StateFolder) -> Bool {
-        inventory.supervisor == .processes && KeyFile.exists(folder.ledger)
+        inventory.supervisor == .processes && FileSystem.exists(folder.ledger)
     }
 
     /// A local cluster has no agents, so nobody could revoke what is issued.

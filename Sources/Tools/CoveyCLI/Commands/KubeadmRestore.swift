@@ -31,8 +31,8 @@ extension Verb {
         ],
         alone: { typed in
             let folder = typed.values.text("manifests")
-            let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || KeyFile.exists(typed.values.text("file"))
-            guard typed.values.isSet("manifests") || !hasInventory && KeyFile.exists(folder + "/kube-apiserver.yaml") else { return nil }
+            let hasInventory = typed.values.isSet("file") || typed.values.isSet("to") || FileSystem.exists(typed.values.text("file"))
+            guard typed.values.isSet("manifests") || !hasInventory && FileSystem.exists(folder + "/kube-apiserver.yaml") else { return nil }
             return StackedControlPlane(folder: folder).printSteps(for: typed.words.first)
         })
 }
@@ -94,7 +94,7 @@ private struct StackedControlPlane: Sendable {
     private func pod(_ name: String) -> StaticPod? {
         // A user who cannot read the manifest is told that it does not exist: only root can read it, and only root can follow the
         // steps.
-        (try? KeyFile.read("\(folder)/\(name).yaml")).map { StaticPod(String(decoding: $0.bytes, as: UTF8.self)) }
+        (try? FileSystem.readWithMode("\(folder)/\(name).yaml")).map { StaticPod(String(decoding: $0.bytes, as: UTF8.self)) }
     }
 
     /// Asks the members for their list; nil when none answers. kubeadm's server certificates also work for clients.

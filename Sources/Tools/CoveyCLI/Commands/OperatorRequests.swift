@@ -7,6 +7,7 @@ import Crypto
 import Digest
 import Inventory
 import JSON
+import Linux
 import Operations
 import Planner
 import Primitives
@@ -100,6 +101,6 @@ extension FleetCommand {
     }
 
     private func read(_ path: String) throws -> JSONValue {
-        try JSONValue(parsing: path == "-" ? StandardInput.read() : KeyFile.read(path).bytes)
+        try JSONValue(parsing: path == "-" ? StandardInput.read() : FileSystem.read(path))
     }
 }

@@ -4,6 +4,7 @@ import CLI
 import Certificates
 import Crypto
 import Inventory
+import Linux
 import Operations
 import Planner
 
@@ -51,8 +52,8 @@ private struct PlanCommand {
             return 3
         }
         do throws(CommandFailure) {
-            let ledger = KeyFile.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
-            if KeyFile.exists(folder.ledger) && ledger == nil {
+            let ledger = FileSystem.exists(folder.ledger) ? try Ledger.load(folder.ledger) : nil
+            if FileSystem.exists(folder.ledger) && ledger == nil {
                 throw CommandFailure(
                     code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
             }

@@ -4,6 +4,7 @@ import CLI
 import Crypto
 import Glibc
 import Inventory
+import Linux
 import Operations
 import Planner
 
@@ -58,13 +59,13 @@ private enum Programs {
         let name = try one(words, "name, for example release-2026")
         guard isPlainName(name) else { throw SlotFailure("\"\(name)\" is not a valid name for a key: use letters, digits and dashes") }
         let path = "\(folder)/\(name)"
-        guard !KeyFile.exists(path + ".key") else { throw SlotFailure("\(path).key already exists; keys are never overwritten") }
+        guard !FileSystem.exists(path + ".key") else { throw SlotFailure("\(path).key already exists; keys are never overwritten") }
         do throws(PKIError) {
             let key = try PrivateKey.generate(.ed25519)
             let line = try PublicKeyText.text(key)
-            try KeyFile.makeFolder(folder)
-            try KeyFile.write(key.pem, to: path + ".key", mode: 0o600)
-            try KeyFile.write(Array("\(line)\n".utf8), to: path + ".pub", mode: 0o644)
+            try PKIFile.makeDirectories(folder)
+            try PKIFile.write(key.pem, to: path + ".key", mode: 0o600)
+            try PKIFile.write(Array("\(line)\n".utf8), to: path + ".pub", mode: 0o644)
             Output.error(
                 "\(path).key is the signing key: keep it on the build machine, not on hosts. Trust it in the inventory, or with\n")
             Output.error("/etc/covey/release-keys.d/\(name).pub on every host:\n")
@@ -86,8 +87,8 @@ private enum Programs {
             let signature = try DetachedSignature.make(key, text)
             // The signature is written last, so that a program with a signature is complete.
             unsafe unlink(OperatorArtifact.signaturePath(path))
-            try KeyFile.write(text, to: OperatorArtifact.manifestPath(path), mode: 0o644)
-            try KeyFile.write(
+            try PKIFile.write(text, to: OperatorArtifact.manifestPath(path), mode: 0o644)
+            try PKIFile.write(
                 Array(SignatureFile.text(signature).utf8), to: OperatorArtifact.signaturePath(path), mode: 0o644)
             let signer = try PublicKeyText.text(key)
             tell(manifest, signer: signer)

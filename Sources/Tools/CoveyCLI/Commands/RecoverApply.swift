@@ -61,7 +61,7 @@ extension RecoveryPlan {
     fileprivate init(reading path: String) throws(FleetFailure) {
         guard !path.isEmpty else { throw FleetFailure(code: 2, text: "specify a plan file; covey recover plan writes one") }
         let bytes: [UInt8]
-        do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch { throw FleetFailure(code: 2, text: "\(error)") }
+        do throws(SystemError) { bytes = try FileSystem.read(path) } catch { throw FleetFailure(code: 2, text: "\(error)") }
         // A file that is not JSON is not a plan.
         guard let plan = (try? JSONValue(parsing: bytes)).flatMap({ RecoveryPlan($0) }) else {
             throw FleetFailure(code: 2, text: "\(path) is not a recovery plan, or was written by another version")

@@ -142,7 +142,7 @@ private struct RecoveryPlanning {
 
     private func show(_ plan: RecoveryPlan, waitingFor names: [String], _ count: Int) throws(FleetFailure) -> Int32 {
         let path = command.values.text("plan").isEmpty ? "recovery-\(cluster).json" : command.values.text("plan")
-        do throws(PKIError) { try KeyFile.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
+        do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(plan.json).utf8), to: path, mode: 0o600) } catch {
             throw FleetFailure(text: "\(error)")
         }
         guard !command.values.asJSON else {

@@ -71,7 +71,7 @@ private struct RenderCommand {
     }
 
     private static func write(_ text: String, to path: String) throws(PKIError) {
-        if let slash = path.lastIndex(of: "/") { try KeyFile.makeFolder(String(path[..<slash]), mode: 0o755) }
-        try KeyFile.write(Array(text.utf8), to: path, mode: 0o644)
+        if let slash = path.lastIndex(of: "/") { try PKIFile.makeDirectories(String(path[..<slash]), mode: 0o755) }
+        try PKIFile.write(Array(text.utf8), to: path, mode: 0o644)
     }
 }

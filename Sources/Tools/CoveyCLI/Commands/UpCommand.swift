@@ -116,7 +116,7 @@ struct UpCommand {
     }
 
     private func readLedger() throws(CommandFailure) -> Ledger? {
-        guard KeyFile.exists(folder.ledger) else { return nil }
+        guard FileSystem.exists(folder.ledger) else { return nil }
         guard let ledger = try Ledger.load(folder.ledger) else {
             throw CommandFailure(code: 3, text: "\(folder.ledger) is not a valid membership ledger; restore it from a copy")
         }
@@ -203,7 +203,7 @@ struct UpCommand {
                 for index in record.members.indices { record.members[index].wasStarted = true }
                 try record.save(folder.ledger)
                 for name in plan.members {
-                    try KeyFile.makeFolder(folder.member(name))
+                    try PKIFile.makeDirectories(folder.member(name))
                     try Identity.write(folder.identity(name), inventory.name, name, token: record.token)
                 }
             }
@@ -218,7 +218,7 @@ struct UpCommand {
         try system { () throws(PKIError) in
             try certificates.ensure()
             let text = ClientEnvironment(inventory, folder).file
-            try KeyFile.write(Array(text.utf8), to: folder.environment, mode: 0o600)
+            try PKIFile.write(Array(text.utf8), to: folder.environment, mode: 0o600)
         }
         for event in certificates.events { events.tell(event) }
     }

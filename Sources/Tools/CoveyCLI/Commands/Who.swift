@@ -114,7 +114,7 @@ private struct WhoCommand: Sendable {
     /// By the name its member has, which is in the settings the agent has written.
     private func isThisHost(_ host: String) -> Bool {
         let path = HostFiles.configurationFolder(look.file.inventory.name) + "/server.yaml"
-        guard let settings = try? KeyFile.read(path).bytes else { return false }
+        guard let settings = try? FileSystem.read(path) else { return false }
         return SettingsDifference.settings(String(decoding: settings, as: UTF8.self)).contains("name: \"\(host)\"")
     }
 

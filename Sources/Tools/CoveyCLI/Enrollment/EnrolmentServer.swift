@@ -92,9 +92,9 @@ final class EnrolmentServer {
         let profile = CertificateProfile(
             commonName: EnrolmentTokens.serverName, hosts: [EnrolmentTokens.serverName], usages: [.server], now: authorities.now,
             validitySeconds: 86_400)
-        try KeyFile.makeFolder(folder)
-        try KeyFile.write(key.pem, to: folder + "/server.key", mode: 0o600)
-        try KeyFile.write(try authorities.agents.issue(profile, for: key).pem, to: folder + "/server.crt", mode: 0o644)
+        try FileSystem.makeDirectories(folder)
+        try FileSystem.write(key.pem, to: folder + "/server.key", mode: 0o600)
+        try FileSystem.write(try authorities.agents.issue(profile, for: key).pem, to: folder + "/server.crt", mode: 0o644)
         var configuration = TLSConfiguration.server(certificate: folder + "/server.crt", key: folder + "/server.key")
         configuration.minimumVersion = .tls13
         configuration.applicationProtocols = ["h2"]

@@ -41,7 +41,7 @@ struct LocalCertificates {
         let peers = try authority(.peer)
         for host in inventory.voters {
             let tls = folder.tls(host.name)
-            try KeyFile.makeFolder(tls)
+            try PKIFile.makeDirectories(tls)
             let newClientCA = try copy(clients.certificate, to: "\(tls)/\(CertificateFiles.clientCA)")
             let newPeerCA = try copy(peers.certificate, to: "\(tls)/\(CertificateFiles.peerCA)")
             let names =
@@ -55,7 +55,7 @@ struct LocalCertificates {
                 "\(tls)/\(CertificateFiles.peerKey)", profile(host.name, [host.address, host.name]),
                 newCA: newPeerCA)
         }
-        try KeyFile.makeFolder(folder.client)
+        try PKIFile.makeDirectories(folder.client)
         let newCA = try copy(clients.certificate, to: folder.client + "/ca.crt")
         // When users are enabled, a certificate with this name is the user root.
         var operatorProfile = profile("root", [])
@@ -81,8 +81,8 @@ struct LocalCertificates {
         let (certificate, key) = files(role)
         // The key is written first, so an interrupted bootstrap can leave it alone. Once members have run they trust the CA, and a
         // missing certificate is an error.
-        let isInUse = KeyFile.exists(key) && inventory.hosts.contains { folder.hasData($0.name) }
-        guard KeyFile.exists(certificate) || isInUse else { return nil }
+        let isInUse = FileSystem.exists(key) && inventory.hosts.contains { folder.hasData($0.name) }
+        guard FileSystem.exists(certificate) || isInUse else { return nil }
         guard let first = try Certificate.load(certificate).first else { throw .noCertificate(source: certificate) }
         let authority = try CertificateAuthority(certificate: first, key: PrivateKey.load(key, mustBePrivate: true))
         guard first.secondsLeft(now: now) > 0 else {
@@ -101,12 +101,12 @@ struct LocalCertificates {
         if let there = try existing(role) { return there }
         let (certificate, key) = files(role)
         let lifetime = role.settings(inventory).lifetime
-        try KeyFile.makeFolder(folder.pki)
+        try PKIFile.makeDirectories(folder.pki)
         let made = try CertificateAuthority.create(
             name: "\(inventory.name) \(role.rawValue) CA", organizations: [inventory.name], now: now,
             validitySeconds: lifetime / Self.second)
-        try KeyFile.write(made.key.pem, to: key, mode: 0o600)
-        try KeyFile.write(made.certificate.pem, to: certificate, mode: 0o644)
+        try PKIFile.write(made.key.pem, to: key, mode: 0o600)
+        try PKIFile.write(made.certificate.pem, to: certificate, mode: 0o644)
         events.append("created the \(role.rawValue) CA, valid \(DurationText.format(lifetime))")
         return made
     }
@@ -115,7 +115,7 @@ struct LocalCertificates {
     private func copy(_ certificate: Certificate, to path: String) throws(PKIError) -> Bool {
         // An unreadable copy is simply written again.
         if let there = try? Certificate.load(path).first, there.fingerprint == certificate.fingerprint { return false }
-        try KeyFile.write(certificate.pem, to: path, mode: 0o644)
+        try PKIFile.write(certificate.pem, to: path, mode: 0o644)
         return true
     }
 
@@ -130,8 +130,8 @@ struct LocalCertificates {
         let key = try PrivateKey.generate()
         let certificate = try authority.issue(profile, for: key)
         // A server that reads the files in between sees a mismatched pair. It keeps the old one and looks again.
-        try KeyFile.write(key.pem, to: keyPath, mode: 0o600)
-        try KeyFile.write(certificate.pem, to: path, mode: 0o644)
+        try PKIFile.write(key.pem, to: keyPath, mode: 0o600)
+        try PKIFile.write(certificate.pem, to: path, mode: 0o644)
         events.append(
             "issued the \(what)\(reason.isEmpty ? "" : " (\(reason))"), valid \(DurationText.format(inventory.leafLifetime))"
         )
@@ -139,7 +139,7 @@ struct LocalCertificates {
 
     /// Why the pair must be made; nil when the one on disk is good, empty when there is none.
     private func whyMake(_ path: String, _ keyPath: String, _ profile: CertificateProfile, _ newCA: Bool) -> String? {
-        guard KeyFile.exists(path), KeyFile.exists(keyPath) else { return "" }
+        guard FileSystem.exists(path), FileSystem.exists(keyPath) else { return "" }
         // A new pair solves any problem with the files.
         guard let certificate = try? Certificate.load(path).first, let key = try? PrivateKey.load(keyPath),
             certificate.belongs(to: key)

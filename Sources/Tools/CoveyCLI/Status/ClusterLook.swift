@@ -41,10 +41,10 @@ struct ClusterLook: Sendable {
         let beside = file.path.lastIndex(of: "/").map { String(file.path[..<$0]) } ?? "."
         let isProcesses = file.inventory.supervisor == .processes
         var usual = folder.client
-        if KeyFile.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt") {
+        if FileSystem.exists(FleetAuthorities.operatorFolder(folder) + "/agent.crt") {
             standpoint = .fleet
         } else if let own = ["", "/" + file.inventory.name].map({ beside + $0 }).first(where: {
-            KeyFile.exists($0 + "/ledger.json") && (file.inventory.clientCA.isNone || KeyFile.exists($0 + "/client"))
+            FileSystem.exists($0 + "/ledger.json") && (file.inventory.clientCA.isNone || FileSystem.exists($0 + "/client"))
         }) {
             standpoint = .host(folder: own)
             usual = own + "/client"
@@ -54,7 +54,7 @@ struct ClusterLook: Sendable {
             standpoint = .local
         } else {
             standpoint = .outside
-            if !KeyFile.exists(folder.client + "/client.crt") {
+            if !FileSystem.exists(folder.client + "/client.crt") {
                 usual = HostFiles.configurationFolder(file.inventory.name) + "/client"
             }
         }
@@ -74,7 +74,7 @@ struct ClusterLook: Sendable {
         case .local: _ = try localLedger()
         case .fleet: FleetAuthorities.renewOperator(folder, inventory)
         case .waiting(let news): throw CommandFailure(code: 3, text: "there is no cluster \(inventory.name) yet. \(news)")
-        case .outside where !credentials.areNone && !KeyFile.exists(credentials.certificate):
+        case .outside where !credentials.areNone && !FileSystem.exists(credentials.certificate):
             throw CommandFailure(
                 code: ClusterReport.Level.unknown.exitCode,
                 text: "cannot query cluster \(inventory.name): this machine has no certificate for it "
@@ -172,7 +172,7 @@ struct ClusterLook: Sendable {
     }
 
     private func localLedger() throws(CommandFailure) -> Ledger {
-        guard KeyFile.exists(folder.ledger) else {
+        guard FileSystem.exists(folder.ledger) else {
             throw CommandFailure(
                 code: 3, text: "there is no cluster \(inventory.name) in \(folder.root); create it: covey up \(file.path)"
             )

@@ -2,6 +2,7 @@
 
 import Crypto
 import JSON
+import Linux
 import Planner
 import Primitives
 import Protobuf
@@ -21,7 +22,7 @@ enum FileNews {
 
     /// Reads what the agent left on its host; nil when there is nothing new.
     static func left(in folder: String) -> String? {
-        guard let bytes = try? KeyFile.read(folder + "/convergence.json").bytes, let json = try? JSONValue(parsing: bytes),
+        guard let bytes = try? FileSystem.read(folder + "/convergence.json"), let json = try? JSONValue(parsing: bytes),
             let file = json["file"]?.string, let news = json["news"]?.string,
             !news.isEmpty && json["isSettled"]?.bool != true
         else { return nil }

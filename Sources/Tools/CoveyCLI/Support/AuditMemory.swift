@@ -7,6 +7,7 @@ import Certificates
 import Crypto
 import Inventory
 import JSON
+import Linux
 import Operations
 import Planner
 
@@ -18,7 +19,7 @@ struct AuditMemory {
     init(_ folder: StateFolder) {
         path = folder.root + "/audit-seen.json"
         // The first time there is no file. A file that cannot be read remembers nothing.
-        guard let bytes = try? KeyFile.read(path).bytes, let json = try? JSONValue(parsing: bytes) else { return }
+        guard let bytes = try? FileSystem.read(path), let json = try? JSONValue(parsing: bytes) else { return }
         for member in json.members ?? [] {
             guard let record = member.value["record"]?.uint64, let hash = member.value["hash"]?.string else { continue }
             seen[member.name] = AuditChain.Anchor(record: record, hash: hash)
@@ -52,7 +53,7 @@ struct AuditMemory {
                 let again: [JSONValue.Member] = enrolledAgain.contains(host) ? [.init("enrolledAgain", .bool(true))] : []
                 return .init(host, .object([.init("record", .number(anchor.record)), .init("hash", .string(anchor.hash))] + again))
             })
-        do throws(PKIError) { try KeyFile.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
+        do throws(SystemError) { try FileSystem.write(Array(PrettyJSON.text(json).utf8), to: path, mode: 0o600) } catch {
             Output.problem("cannot save the last verified audit records: \(error)", of: "audit")
         }
     }

@@ -21,8 +21,8 @@ struct AuthorityArchive {
 
     static func files(of folder: StateFolder) throws(PKIError) -> [BundledFile] {
         var files: [BundledFile] = []
-        for name in Folder.names(in: folder.pki) where name.hasSuffix(".crt") || name.hasSuffix(".key") || isBook(name) {
-            files.append(BundledFile(BundledFile.authorities + name, try KeyFile.read("\(folder.pki)/\(name)").bytes))
+        for name in FileSystem.namesIfReadable(in: folder.pki) where name.hasSuffix(".crt") || name.hasSuffix(".key") || isBook(name) {
+            files.append(BundledFile(BundledFile.authorities + name, try PKIFile.read("\(folder.pki)/\(name)")))
         }
         return files
     }
@@ -63,20 +63,20 @@ struct AuthorityArchive {
 
     /// Places either everything or nothing, because the folder gets its final name last.
     func place(in folder: StateFolder, of cluster: String) throws(PKIError) {
-        guard !KeyFile.exists(folder.pki) else {
+        guard !FileSystem.exists(folder.pki) else {
             throw .library(what: folder.pki, reason: "already exists, and CAs are never overwritten; move it aside if it is not needed")
         }
         let place = "\(folder.pki).\(Hexadecimal.encode(SecureRandom.bytes(4)))"
         defer {
-            for name in Folder.names(in: place) { unsafe unlink("\(place)/\(name)") }
+            for name in FileSystem.namesIfReadable(in: place) { unsafe unlink("\(place)/\(name)") }
             unsafe rmdir(place)
         }
         try folder.make()
-        try KeyFile.makeFolder(place)
+        try PKIFile.makeDirectories(place)
         for file in files {
             let isPublic = file.name.hasSuffix(".crt")
             let name = file.name.dropFirst(BundledFile.authorities.utf8.count)
-            try KeyFile.write(file.bytes, to: "\(place)/\(name)", mode: isPublic ? 0o644 : 0o600)
+            try PKIFile.write(file.bytes, to: "\(place)/\(name)", mode: isPublic ? 0o644 : 0o600)
         }
         let authority = try CertificateAuthority(
             certificate: Certificate.load(place + "/agent-ca.crt")[0], key: PrivateKey.load(place + "/agent-ca.key", mustBePrivate: true))

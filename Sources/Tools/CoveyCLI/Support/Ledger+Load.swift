@@ -10,7 +10,7 @@ extension Ledger {
     /// Nil when the file is not a ledger.
     static func load(_ path: String) throws(CommandFailure) -> Ledger? {
         let bytes: [UInt8]
-        do throws(PKIError) { bytes = try KeyFile.read(path).bytes } catch {
+        do throws(SystemError) { bytes = try FileSystem.read(path) } catch {
             throw CommandFailure(code: 1, text: "\(error)")
         }
         // Whatever is wrong inside, the file is not a ledger.

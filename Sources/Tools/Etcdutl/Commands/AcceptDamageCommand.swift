@@ -4,6 +4,7 @@
 import CLI
 import EtcdToolSupport
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -35,7 +36,7 @@ enum AcceptDamageCommand {
                     + "command with --confirm, on one member only. Clients will read the damaged bytes until the keys are written again.")
         }
         do throws(StoreError) { try StoreMend.accept(findings.revisions, in: store) } catch { throw CtlFailure(.error, "\(error)") }
-        try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(directory.data.damageFile) }
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.remove(directory.data.damageFile) }
         console.line("\(store): the damage is accepted. Start the member, then write or delete these keys.")
     }
 

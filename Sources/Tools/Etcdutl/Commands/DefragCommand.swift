@@ -20,7 +20,7 @@ enum DefragCommand {
             try report(file, invocation.console) { () throws(CtlFailure) in try rewriteStore(source) }
         } else {
             let file = EtcdDirectory.databasePath(directory)
-            guard StoredFile.exists(file) else {
+            guard FileSystem.exists(file) else {
                 throw CtlFailure(
                     .error, "\(directory) is not a data directory: there is no \(file)",
                     advice: "Specify the directory that the server uses as --data-dir.")
@@ -54,7 +54,9 @@ enum DefragCommand {
     }
 
     private static func size(_ path: String) throws(CtlFailure) -> Int {
-        do throws(SystemError) { return try StoredFile.size(path) } catch { throw CtlFailure(.error, StoredFile.shown(error)) }
+        do throws(SystemError) { return try FileSystem.size(path) } catch {
+            throw CtlFailure(.error, StoredFile.shown(SystemError("stat", path, code: error.code)))
+        }
     }
 
     private static func shown(_ bytes: Int) -> String { ByteSize.format(UInt64(bytes)) }
@@ -63,15 +65,15 @@ enum DefragCommand {
 
     private static func rewriteStore(_ source: CoveyDirectory) throws(CtlFailure) {
         let new = source.data.store + ".defrag"
-        try BuildSite.onDisk { () throws(DiskError) in try FileTree.remove(new) }
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.removeTree(new) }
         do throws(StoreError) {
             try StoreCopy.write(source.data.store, to: new, sums: source.data.storeHasSums)
         } catch { throw CtlFailure(.error, "\(error)") }
-        try BuildSite.onDisk { () throws(DiskError) in
-            try Disk.rename(new + "/data.mdb", to: source.data.store + "/data.mdb")
-            try Disk.remove(source.data.store + "/lock.mdb")
-            try Disk.syncDirectory(source.data.store)
-            try FileTree.remove(new)
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.rename(new + "/data.mdb", to: source.data.store + "/data.mdb")
+            try FileSystem.remove(source.data.store + "/lock.mdb")
+            try FileSystem.syncDirectory(source.data.store)
+            try FileSystem.removeTree(new)
         }
     }
 }

@@ -35,7 +35,7 @@ enum ExportCommand {
     private static func exportSnapshot(
         _ source: CoveyDirectory, to file: String, _ console: UtilConsole
     ) throws(CtlFailure) {
-        guard !Disk.exists(file) else { throw CtlFailure(.error, "\(file) exists; choose another name, or remove it") }
+        guard !FileSystem.entryExists(file) else { throw CtlFailure(.error, "\(file) exists; choose another name, or remove it") }
         let log = try source.log()
         let store = try source.store()
         let applied = StateMachine.appliedIndex(in: store.view())
@@ -50,12 +50,12 @@ enum ExportCommand {
         } else {
             // After a crash, the log has entries that the store lacks. They are applied to a copy of the store.
             let copy = file + ".store"
-            try BuildSite.onDisk { () throws(DiskError) in
-                try FileTree.remove(copy)
-                try Disk.makeDirectory(copy)
+            try BuildSite.onDisk { () throws(SystemError) in
+                try FileSystem.removeTree(copy)
+                try FileSystem.makeDirectory(copy)
             }
-            defer { try? FileTree.remove(copy) }  // best effort: the copy is only a temporary file
-            try FileTree.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
+            defer { try? FileSystem.removeTree(copy) }  // best effort: the copy is only a temporary file
+            try StoredFile.copy(source.data.store + "/data.mdb", to: copy + "/data.mdb")
             let entries = try LogReplay.apply(log, upTo: limit, to: copy)
             console.info("applied entries of the log that the store did not have yet", json: [("entries", "\(entries)")])
             try write(try CoveyDirectory.open(copy), to: file, withDigest: true)
@@ -105,7 +105,7 @@ enum ExportCommand {
             throw .arguments("--wal-dir applies only to a new directory; with --in-place, use --source-wal-dir")
         }
         let wal = invocation.path("source-wal-dir")
-        guard CoveyDirectory.isOne(path) || !Disk.exists(EtcdDirectory.databasePath(path)) else {
+        guard CoveyDirectory.isOne(path) || !FileSystem.entryExists(EtcdDirectory.databasePath(path)) else {
             try InPlaceImport.settle(DataDirectory(path, wal: wal))
             return invocation.console.info("the data directory is already etcd's", [("data-dir", path)])
         }
@@ -129,7 +129,7 @@ private struct StoppedMember {
     private let version: ClusterVersion
 
     init(_ source: CoveyDirectory) throws(CtlFailure) {
-        guard !Disk.exists(source.data.silenceFile) else {
+        guard !FileSystem.entryExists(source.data.silenceFile) else {
             throw CtlFailure(
                 .error,
                 "the member in \(source.data.root) has lost entries that it had acknowledged, and does not vote until it has them again",

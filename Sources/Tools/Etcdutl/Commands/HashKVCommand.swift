@@ -5,6 +5,7 @@ import EtcdToolSupport
 import Formats
 import JSON
 import LMDB
+import Linux
 import MVCC
 import Primitives
 
@@ -24,7 +25,7 @@ enum HashKVCommand {
             return try hash(try directory.store(), revision, path)
         }
         let database = EtcdDirectory.databasePath(path)
-        let file = try ImageFile(StoredFile.exists(database) ? database : path, call: "stat")
+        let file = try ImageFile(FileSystem.exists(database) ? database : path, call: "stat")
         let store: ImageStore
         do throws(BoltDamage) { store = try ImageStore(try file.image()) } catch {
             throw CtlFailure(.error, "\(file.path): \(error)")

@@ -5,6 +5,7 @@ import EtcdToolSupport
 import Formats
 import Glibc
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import Recovery
@@ -42,15 +43,15 @@ enum InspectCommand {
                 remains.acknowledged.append(Remains.Acknowledged(MemberID(line[0]), line[1...]))
             }
         }
-        remains.isDamaged = Disk.exists(data.damageFile) || !store.damage.isEmpty
-        remains.isSilent = Disk.exists(data.silenceFile)
+        remains.isDamaged = FileSystem.entryExists(data.damageFile) || !store.damage.isEmpty
+        remains.isSilent = FileSystem.entryExists(data.silenceFile)
         remains.measure(data.store + "/data.mdb", data)
         return remains
     }
 
     private static func etcds(_ data: DataDirectory) throws(CtlFailure) -> Remains {
         let path = EtcdDirectory.databasePath(data.root)
-        guard Disk.exists(path) else {
+        guard FileSystem.entryExists(path) else {
             throw CtlFailure(.error, "\(data.root) is not a data directory of Covey or etcd", advice: "Specify the server's --data-dir.")
         }
         let log = try log(data)
@@ -121,7 +122,7 @@ extension Remains {
         }
         changed = Int64(status(database).st_mtim.tv_sec)
         // A directory that cannot be read counts as empty.
-        let logs = ((try? Disk.names(in: data.wal)) ?? []).map { data.wal + "/" + $0 }
+        let logs = ((try? FileSystem.names(in: data.wal)) ?? []).map { data.wal + "/" + $0 }
         bytes = ([database] + logs).reduce(0) { $0 + UInt64(status($1).st_blocks) * 512 }
     }
 

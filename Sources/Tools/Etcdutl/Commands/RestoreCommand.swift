@@ -10,6 +10,7 @@ import Compatibility
 import EtcdToolSupport
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -32,7 +33,7 @@ enum RestoreCommand {
 
     private static func remove(_ directory: String) throws(CtlFailure) {
         _ = try CoveyDirectory(unexamined: directory)
-        try BuildSite.onDisk { () throws(DiskError) in try FileTree.remove(directory) }
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.removeTree(directory) }
     }
 
     private static func restore(_ invocation: UtilInvocation, to target: String, wal: String?) throws(CtlFailure) {
@@ -60,7 +61,7 @@ enum RestoreCommand {
         invocation.console.info("restoring snapshot", fields)
         let founding = Founding(founders: founders, bump: bump)
         // etcdutl accepts only files.
-        if Disk.isDirectory(path) && !invocation.console.isEtcdutl {
+        if FileSystem.isDirectory(path) && !invocation.console.isEtcdutl {
             try RestoredMember.fill(site, path, wal: invocation.path("source-wal-dir"), founding, invocation.console)
         } else {
             let file = try ImageFile(path)

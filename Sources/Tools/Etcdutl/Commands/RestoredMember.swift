@@ -6,6 +6,7 @@
 import EtcdToolSupport
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -35,12 +36,12 @@ enum RestoredMember {
 
     private static func copy(_ store: String, to copy: String) throws(CtlFailure) {
         let file = "/data.mdb"
-        guard Disk.exists(store + file) else {
+        guard FileSystem.entryExists(store + file) else {
             throw CtlFailure(.error, "\(store)\(file) does not exist", advice: "Use another member's data, or a backup.")
         }
-        try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(copy) }
-        try FileTree.copy(store + file, to: copy + file)
-        try BuildSite.onDisk { () throws(DiskError) in try Disk.syncDirectory(copy) }
+        try BuildSite.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(copy) }
+        try StoredFile.copy(store + file, to: copy + file)
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(copy) }
     }
 
     private static func replay(_ log: StoredLog, _ path: String, _ store: String, _ console: UtilConsole) throws(CtlFailure) {

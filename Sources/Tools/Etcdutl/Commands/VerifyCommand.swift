@@ -4,6 +4,7 @@
 import EtcdToolSupport
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -15,9 +16,9 @@ enum VerifyCommand {
         let console = invocation.console
         if CoveyDirectory.isOne(path) {
             try verifyOurs(path, wal: invocation.path("wal-dir"), console)
-        } else if StoredFile.exists(EtcdDirectory.databasePath(path)) {
+        } else if FileSystem.exists(EtcdDirectory.databasePath(path)) {
             try verifyEtcds(path, wal: invocation.path("wal-dir"), console)
-        } else if Disk.isDirectory(path) {
+        } else if FileSystem.isDirectory(path) {
             throw CtlFailure(
                 .error, "\(path) is not a data directory of Covey or etcd",
                 advice: "Specify the directory that the server uses as --data-dir.")
@@ -129,7 +130,7 @@ enum VerifyCommand {
                 .error, "\(store) is at entry \(applied), the log ends at \(log.lastIndex): a part of the log is lost",
                 advice: "Replace the member from a healthy one, or restore a backup.")
         }
-        guard applied >= log.snapshotIndex || received.contains(where: { Disk.exists($0) }) else {
+        guard applied >= log.snapshotIndex || received.contains(where: { FileSystem.entryExists($0) }) else {
             throw CtlFailure(
                 .error,
                 "\(store) is at entry \(applied), before the snapshot at \(log.snapshotIndex): "

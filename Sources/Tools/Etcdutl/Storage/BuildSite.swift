@@ -39,12 +39,14 @@ final class BuildSite {
         let directory = BuildSite.trimmed(directory)
         self.directory = directory
         walDirectory = wal.map(BuildSite.trimmed) ?? directory + "/member/wal"
-        isInside = Disk.exists(directory)
+        isInside = FileSystem.entryExists(directory)
         guard !isInside || BuildSite.isEmpty(directory) else {
             throw CtlFailure(.error, "data-dir \(quoted(directory)) not empty or could not be read")
         }
         let isWalInside = walDirectory.hasPrefix(directory + "/")
-        guard isWalInside || !Disk.exists(walDirectory) else { throw CtlFailure(.error, "wal-dir \(quoted(walDirectory)) exists") }
+        guard isWalInside || !FileSystem.entryExists(walDirectory) else {
+            throw CtlFailure(.error, "wal-dir \(quoted(walDirectory)) exists")
+        }
         part = isInside ? directory + "/" + BuildSite.partName : directory + ".part"
         let isDefault = walDirectory == directory + "/member/wal"
         if isInside && isWalInside && !isDefault {
@@ -61,11 +63,11 @@ final class BuildSite {
         try removeLeftovers()
         removesPart = true
         lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try data.prepare() }
-        try BuildSite.onDisk { () throws(DiskError) in
+        try BuildSite.onDisk { () throws(SystemError) in
             if !isOurs {
                 // The open descriptor keeps the lock.
-                try Disk.remove(data.formatFile)
-                try Disk.remove(data.lockFile)
+                try FileSystem.remove(data.formatFile)
+                try FileSystem.remove(data.lockFile)
             }
             try BuildSite.makeParents(of: data.wal)
         }
@@ -75,28 +77,28 @@ final class BuildSite {
     deinit {
         guard removesPart else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
-        try? FileTree.remove(part)
-        if let walPart { try? FileTree.remove(walPart) }
+        try? FileSystem.removeTree(part)
+        if let walPart { try? FileSystem.removeTree(walPart) }
     }
 
     /// The files in the directory must already be synced.
     func finish() throws(CtlFailure) {
-        try BuildSite.onDisk { () throws(DiskError) in
-            try Disk.syncDirectory(data.member)
-            try Disk.syncDirectory(part)
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.syncDirectory(data.member)
+            try FileSystem.syncDirectory(part)
             if let walPart {
-                try Disk.rename(walPart, to: walDirectory)
-                try Disk.syncDirectory(Disk.parent(of: walDirectory))
+                try FileSystem.rename(walPart, to: walDirectory)
+                try FileSystem.syncDirectory(FileSystem.parent(of: walDirectory))
             }
             if isInside {
-                try Disk.rename(data.member, to: directory + "/member")
+                try FileSystem.rename(data.member, to: directory + "/member")
                 removesPart = false
-                try FileTree.remove(part)
-                try Disk.syncDirectory(directory)
+                try FileSystem.removeTree(part)
+                try FileSystem.syncDirectory(directory)
             } else {
-                try Disk.rename(part, to: directory)
+                try FileSystem.rename(part, to: directory)
                 removesPart = false
-                try Disk.syncDirectory(Disk.parent(of: directory))
+                try FileSystem.syncDirectory(FileSystem.parent(of: directory))
             }
         }
     }
@@ -105,7 +107,7 @@ final class BuildSite {
 
     /// Removes the files of an interrupted attempt, but only if all their names are expected and the directory is not locked.
     private func removeLeftovers() throws(CtlFailure) {
-        guard Disk.exists(part) else { return }
+        guard FileSystem.entryExists(part) else { return }
         let names = BuildSite.names(part) ?? ["?"]
         let memberNames = names.contains("member") ? BuildSite.names(part + "/member") ?? ["?"] : []
         guard BuildSite.ownNames.isSuperset(of: names), BuildSite.ownMemberNames.isSuperset(of: memberNames) else {
@@ -116,9 +118,9 @@ final class BuildSite {
         if memberNames.contains("lock") {
             lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(part + "/member/lock") }
         }
-        try BuildSite.onDisk { () throws(DiskError) in
-            try FileTree.remove(part)
-            if let walPart { try FileTree.remove(walPart) }
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.removeTree(part)
+            if let walPart { try FileSystem.removeTree(walPart) }
         }
         lock = nil
     }
@@ -131,14 +133,14 @@ final class BuildSite {
     /// Nil when the directory cannot be read.
     private static func names(_ directory: String) -> [String]? {
         // Callers treat every error as "not usable".
-        try? Disk.names(in: directory)
+        try? FileSystem.names(in: directory)
     }
 
-    private static func makeParents(of path: String) throws(DiskError) {
-        let parent = Disk.parent(of: path)
-        guard parent != path, parent != ".", !Disk.exists(parent) else { return }
+    private static func makeParents(of path: String) throws(SystemError) {
+        let parent = FileSystem.parent(of: path)
+        guard parent != path, parent != ".", !FileSystem.entryExists(parent) else { return }
         try makeParents(of: parent)
-        try Disk.makeDirectory(parent)
+        try FileSystem.makeDirectory(parent)
     }
 
     private static func trimmed(_ path: String) -> String {
@@ -147,7 +149,7 @@ final class BuildSite {
         return path
     }
 
-    static func onDisk<Result>(_ body: () throws(DiskError) -> Result) throws(CtlFailure) -> Result {
+    static func onDisk<Result>(_ body: () throws(SystemError) -> Result) throws(CtlFailure) -> Result {
         do { return try body() } catch { throw CtlFailure(.error, "\(error)") }
     }
 

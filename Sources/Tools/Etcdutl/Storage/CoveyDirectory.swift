@@ -4,6 +4,7 @@
 import EtcdToolSupport
 import Formats
 import LMDB
+import Linux
 import MVCC
 import Primitives
 import StateMachine
@@ -13,21 +14,21 @@ struct CoveyDirectory {
     let data: DataDirectory
     let lock: DirectoryLock
 
-    static func isOne(_ path: String) -> Bool { Disk.exists(DataDirectory(path).formatFile) }
+    static func isOne(_ path: String) -> Bool { FileSystem.entryExists(DataDirectory(path).formatFile) }
 
     static let restoreAdvice = "rebuild the member from the others (covey member rebuild), or restore a backup (covey restore)"
 
     init(_ path: String, wal: String? = nil) throws(CtlFailure) {
         try self.init(unexamined: path, wal: wal)
         // The caller reports a missing store.
-        if Disk.exists(data.store + "/data.mdb") { try requireIntactStore() }
+        if FileSystem.entryExists(data.store + "/data.mdb") { try requireIntactStore() }
     }
 
     /// Skips the integrity check. Only for commands that handle damage themselves, or do not read the store.
     init(unexamined path: String, wal: String? = nil) throws(CtlFailure) {
         data = DataDirectory(path, wal: wal)
-        guard Disk.exists(data.formatFile) else {
-            let isEtcds = Disk.exists(EtcdDirectory.databasePath(path))
+        guard FileSystem.entryExists(data.formatFile) else {
+            let isEtcds = FileSystem.entryExists(EtcdDirectory.databasePath(path))
             throw CtlFailure(
                 .error, "\(path) is not a data directory of Covey" + (isEtcds ? ", but one of etcd" : ""),
                 advice: isEtcds ? "See `covey util import --help`." : "Specify the directory that the server uses as --data-dir.")

@@ -26,7 +26,7 @@ struct EtcdDirectory {
     init(_ path: String, wal: String?) throws(CtlFailure) {
         self.path = path
         let data = DataDirectory(path, wal: wal)
-        if Disk.exists(data.formatFile) {
+        if FileSystem.entryExists(data.formatFile) {
             throw CtlFailure(.error, "\(path) is already a data directory of Covey")
         }
         let current = try EtcdDirectory.locked(EtcdDirectory.databasePath(path), in: path)
@@ -38,7 +38,7 @@ struct EtcdDirectory {
     }
 
     private static func locked(_ path: String, in directory: String) throws(CtlFailure) -> ImageFile {
-        guard Disk.exists(path) else {
+        guard FileSystem.entryExists(path) else {
             throw CtlFailure(
                 .error, "\(directory) is not a data directory of etcd: there is no \(path)",
                 advice: "Specify the directory that etcd uses as --data-dir.")
@@ -55,7 +55,7 @@ struct EtcdDirectory {
         let facts = try checked(current)
         guard log.snapshotIndex > facts.consistentIndex ?? 0 else { return (current, facts) }
         let path = log.snap.imagePath(log.snapshotIndex)
-        guard Disk.exists(path) else {
+        guard FileSystem.entryExists(path) else {
             throw CtlFailure(
                 .error,
                 "\(current.path) is at entry \(facts.consistentIndex ?? 0), before the snapshot at "

@@ -15,14 +15,14 @@ enum InPlaceImport {
     static func run(
         _ data: DataDirectory, objection: (LogIdentity, Membership) -> String?, report: (String, [(String, String)]) -> Void
     ) throws(CtlFailure) -> Outcome {
-        if Disk.exists(data.formatFile) || !Disk.exists(EtcdDirectory.databasePath(data.root)) {
+        if FileSystem.entryExists(data.formatFile) || !FileSystem.entryExists(EtcdDirectory.databasePath(data.root)) {
             try settle(data)
-            return Disk.exists(data.formatFile) ? .wasOurs : .isEmpty
+            return FileSystem.entryExists(data.formatFile) ? .wasOurs : .isEmpty
         }
         let began = Clock.monotonic()
         let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         // The process that held the lock until now may have done the work.
-        guard !Disk.exists(data.formatFile) else { return .wasOurs }
+        guard !FileSystem.entryExists(data.formatFile) else { return .wasOurs }
         let site = try InPlaceSite(data, .fromEtcd, lock: lock)
         let old = try EtcdImport(data.root, wal: data.wal)
         let log = old.source.log
@@ -49,7 +49,9 @@ enum InPlaceImport {
         let lock = try BuildSite.onDirectory { () throws(DataDirectoryError) in try DirectoryLock(data.lockFile) }
         try withExtendedLifetime(lock) { () throws(CtlFailure) in
             try InPlaceSite.settle(data)
-            if !Disk.exists(data.formatFile) { try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(data.lockFile) } }
+            if !FileSystem.entryExists(data.formatFile) {
+                try BuildSite.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) }
+            }
         }
     }
 
@@ -57,8 +59,10 @@ enum InPlaceImport {
     private static func checkRoom(_ data: DataDirectory, _ source: EtcdDirectory) throws(CtlFailure) {
         guard let free = DiskSpace.freeBytes(data.root) else { return }
         var neededBytes = source.database.fileBytes
-        try BuildSite.onDisk { () throws(DiskError) in
-            for name in try Disk.names(in: data.wal) where SegmentName(name) != nil { neededBytes += try Disk.size(data.wal + "/" + name) }
+        try BuildSite.onDisk { () throws(SystemError) in
+            for name in try FileSystem.names(in: data.wal) where SegmentName(name) != nil {
+                neededBytes += try FileSystem.size(data.wal + "/" + name)
+            }
         }
         let needed = UInt64(neededBytes)
         guard free < needed else { return }

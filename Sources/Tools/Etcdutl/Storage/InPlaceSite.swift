@@ -35,9 +35,9 @@ final class InPlaceSite {
         self.way = way
         self.lock = lock
         try InPlaceSite.settle(data)
-        try BuildSite.onDisk { () throws(DiskError) in
-            try Disk.makeDirectory(InPlaceSite.part(data, way))
-            try Disk.syncDirectory(data.root)
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.makeDirectory(InPlaceSite.part(data, way))
+            try FileSystem.syncDirectory(data.root)
         }
     }
 
@@ -46,7 +46,7 @@ final class InPlaceSite {
         guard canBeTakenBack else { return }
         // The original error was already reported. Anything that cannot be deleted now is deleted by the next attempt.
         try? InPlaceSite.takeBack(data, way)
-        if way == .fromEtcd { try? Disk.remove(data.lockFile) }
+        if way == .fromEtcd { try? FileSystem.remove(data.lockFile) }
     }
 
     /// Saves a copy of the old directory. Immutable files are hard-linked, which takes no time and no space.
@@ -54,21 +54,21 @@ final class InPlaceSite {
         let kept = InPlaceSite.part(data, way)
         let wal = kept + "/wal"
         try InPlaceSite.share(data.snap.path, kept + "/snap") { !$0.hasPrefix("tmp") && !$0.hasSuffix(".tmp") }
-        try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(wal) }
+        try BuildSite.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(wal) }
         for name in try InPlaceSite.names(data.wal) where SegmentName(name) != nil {
             // A killed server may have left this segment unsynced. Sync it now, because the new store will depend on its entries.
-            try FileTree.sync(data.wal + "/" + name)
-            try FileTree.copy(data.wal + "/" + name, to: wal + "/" + name)
+            try StoredFile.sync(data.wal + "/" + name)
+            try StoredFile.copy(data.wal + "/" + name, to: wal + "/" + name)
         }
         if way == .toEtcd {
             try InPlaceSite.share(data.store, kept + "/store") { $0 == "data.mdb" }
-            for file in [data.formatFile, data.neighboursFile] where Disk.exists(file) {
-                try FileTree.copy(file, to: kept + file.dropFirst(data.member.count))
+            for file in [data.formatFile, data.neighboursFile] where FileSystem.entryExists(file) {
+                try StoredFile.copy(file, to: kept + file.dropFirst(data.member.count))
             }
         }
-        try BuildSite.onDisk { () throws(DiskError) in
-            try Disk.syncDirectory(wal)
-            try Disk.syncDirectory(kept)
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.syncDirectory(wal)
+            try FileSystem.syncDirectory(kept)
         }
         try InPlaceSite.pass(.snapshotKept)
     }
@@ -77,31 +77,31 @@ final class InPlaceSite {
     func finish() throws(CtlFailure) -> String {
         // From here on, only the marker file on disk shows whether the switch has happened.
         canBeTakenBack = false
-        try BuildSite.onDisk { () throws(DiskError) in
+        try BuildSite.onDisk { () throws(SystemError) in
             switch way {
             case .fromEtcd: try data.claim()
             case .toEtcd:
-                try Disk.remove(data.formatFile)
-                try Disk.syncDirectory(data.member)
+                try FileSystem.remove(data.formatFile)
+                try FileSystem.syncDirectory(data.member)
             }
         }
         try InPlaceSite.pass(.snapshotMarked)
         let kept = try InPlaceSite.tidy(data, way)
-        if way == .toEtcd { try BuildSite.onDisk { () throws(DiskError) in try Disk.remove(data.lockFile) } }
+        if way == .toEtcd { try BuildSite.onDisk { () throws(SystemError) in try FileSystem.remove(data.lockFile) } }
         return kept
     }
 
     // MARK: Crash recovery
 
-    static func hasLeftovers(_ data: DataDirectory) -> Bool { Way.allCases.contains { Disk.exists(part(data, $0)) } }
+    static func hasLeftovers(_ data: DataDirectory) -> Bool { Way.allCases.contains { FileSystem.entryExists(part(data, $0)) } }
 
     /// Completes an interrupted conversion if the marker file was already switched, and rolls it back otherwise. The directory must be
     /// locked.
     static func settle(_ data: DataDirectory) throws(CtlFailure) {
-        for way in Way.allCases where Disk.exists(part(data, way)) {
+        for way in Way.allCases where FileSystem.entryExists(part(data, way)) {
             // A killed process may not have synced its change to the marker file.
-            try BuildSite.onDisk { () throws(DiskError) in try Disk.syncDirectory(data.member) }
-            if Disk.exists(data.formatFile) == (way == .fromEtcd) { _ = try tidy(data, way) } else { try takeBack(data, way) }
+            try BuildSite.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(data.member) }
+            if FileSystem.entryExists(data.formatFile) == (way == .fromEtcd) { _ = try tidy(data, way) } else { try takeBack(data, way) }
         }
     }
 
@@ -109,38 +109,38 @@ final class InPlaceSite {
     private static func tidy(_ data: DataDirectory, _ way: Way) throws(CtlFailure) -> String {
         var kept = data.root + "/" + way.keptName
         var number = 1
-        while Disk.exists(kept) {
+        while FileSystem.entryExists(kept) {
             number += 1
             kept = data.root + "/\(way.keptName)-\(number)"
         }
-        try BuildSite.onDisk { () throws(DiskError) in
+        try BuildSite.onDisk { () throws(SystemError) in
             switch way {
-            case .fromEtcd: try Disk.remove(EtcdDirectory.databasePath(data.root))
+            case .fromEtcd: try FileSystem.remove(EtcdDirectory.databasePath(data.root))
             case .toEtcd:
-                for name in try Disk.names(in: data.member) where !etcdsNames.contains(name) {
-                    try FileTree.remove(data.member + "/" + name)
+                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
+                    try FileSystem.removeTree(data.member + "/" + name)
                 }
-                for name in try Disk.names(in: data.wal) where name.hasSuffix(".tmp") { try Disk.remove(data.wal + "/" + name) }
+                for name in try FileSystem.names(in: data.wal) where name.hasSuffix(".tmp") { try FileSystem.remove(data.wal + "/" + name) }
             }
-            try Disk.rename(part(data, way), to: kept, .snapshotSwap)
-            try Disk.syncDirectory(data.root)
+            try FileSystem.rename(part(data, way), to: kept, .snapshotSwap)
+            try FileSystem.syncDirectory(data.root)
         }
         return kept
     }
 
     private static func takeBack(_ data: DataDirectory, _ way: Way) throws(CtlFailure) {
-        try BuildSite.onDisk { () throws(DiskError) in
+        try BuildSite.onDisk { () throws(SystemError) in
             switch way {
             case .fromEtcd:
-                for name in try Disk.names(in: data.member) where !etcdsNames.contains(name) {
-                    try FileTree.remove(data.member + "/" + name)
+                for name in try FileSystem.names(in: data.member) where !etcdsNames.contains(name) {
+                    try FileSystem.removeTree(data.member + "/" + name)
                 }
             case .toEtcd:
-                try Disk.remove(EtcdDirectory.databasePath(data.root))
-                try Disk.remove(EtcdDirectory.databasePath(data.root) + ".part")
+                try FileSystem.remove(EtcdDirectory.databasePath(data.root))
+                try FileSystem.remove(EtcdDirectory.databasePath(data.root) + ".part")
             }
-            try FileTree.remove(part(data, way))
-            try Disk.syncDirectory(data.root)
+            try FileSystem.removeTree(part(data, way))
+            try FileSystem.syncDirectory(data.root)
         }
     }
 
@@ -152,22 +152,22 @@ final class InPlaceSite {
     // MARK: Files
 
     private static func names(_ folder: String) throws(CtlFailure) -> [String] {
-        try BuildSite.onDisk { () throws(DiskError) in try Disk.names(in: folder) }
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.names(in: folder) }
     }
 
     /// Hard-links the selected files of one directory into another.
     private static func share(_ folder: String, _ other: String, _ isWanted: (String) -> Bool) throws(CtlFailure) {
-        try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(other) }
+        try BuildSite.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(other) }
         for name in try names(folder) where isWanted(name) {
             let (from, to) = (folder + "/" + name, other + "/" + name)
             // Some file systems do not support hard links.
-            if unsafe link(from, to) != 0 { try FileTree.copy(from, to: to) }
+            if unsafe link(from, to) != 0 { try StoredFile.copy(from, to: to) }
         }
-        try BuildSite.onDisk { () throws(DiskError) in try Disk.syncDirectory(other) }
+        try BuildSite.onDisk { () throws(SystemError) in try FileSystem.syncDirectory(other) }
     }
 
     /// A failpoint at which tests crash the process or inject an error.
     private static func pass(_ place: Failpoint) throws(CtlFailure) {
-        if case .fail(let errno) = place.hit() { throw CtlFailure(.error, "\(DiskError("write", place.name, errno))") }
+        if case .fail(let errno) = place.hit() { throw CtlFailure(.error, "\(SystemError("write", place.name, code: errno))") }
     }
 }

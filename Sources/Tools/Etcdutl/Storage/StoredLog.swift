@@ -3,6 +3,7 @@
 
 import EtcdToolSupport
 import Formats
+import Linux
 import Primitives
 import StateMachine
 import WAL
@@ -70,19 +71,19 @@ struct StoredLog {
     /// Reads all segments, including those before the snapshot. Returns the number of segments and records, and whether a crash
     /// interrupted the last write. The next start cuts such a write off.
     func checkAll() throws(CtlFailure) -> (segments: Int, records: Int, isTorn: Bool) {
-        let names = try BuildSite.onDisk { () throws(DiskError) in try Disk.names(in: wal) }
+        let names = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
         let segments = names.compactMap { SegmentName($0) }.sorted()
         var checksum: UInt32?
         var records = 0
         var isTorn = false
         for segment in segments {
             let path = wal + "/\(segment)"
-            let count = try BuildSite.onDisk { () throws(DiskError) in try Disk.size(path) }
+            let count = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.size(path) }
             var reader = WALSegmentReader(path, count: count, isLast: segment == segments.last, continuing: checksum)
             while reader.end == nil {
                 do throws(LogDamage) { while try reader.next() != nil { records += 1 } } catch { throw CtlFailure(.error, "\(error)") }
                 guard let wanted = reader.wanted else { break }
-                reader.supply(try BuildSite.onDisk { () throws(DiskError) in try Disk.read(path, wanted) })
+                reader.supply(try BuildSite.onDisk { () throws(SystemError) in try FileSystem.read(path, wanted) })
             }
             checksum = reader.checksum
             isTorn = reader.end == .torn
@@ -92,15 +93,15 @@ struct StoredLog {
 
     /// Copies the log's segments and the snapshot file unchanged.
     func copy(wal walCopy: String, snap snapCopy: SnapDirectory) throws(CtlFailure) {
-        try BuildSite.onDisk { () throws(DiskError) in _ = try Disk.makeDirectory(walCopy) }
+        try BuildSite.onDisk { () throws(SystemError) in _ = try FileSystem.makeDirectory(walCopy) }
         if let snapshot {
-            try FileTree.copy(snap.path + "/\(snapshot.name)", to: snapCopy.path + "/\(snapshot.name)")
+            try StoredFile.copy(snap.path + "/\(snapshot.name)", to: snapCopy.path + "/\(snapshot.name)")
         }
-        let names = try BuildSite.onDisk { () throws(DiskError) in try Disk.names(in: wal) }
-        for name in names where SegmentName(name) != nil { try FileTree.copy(wal + "/" + name, to: walCopy + "/" + name) }
-        try BuildSite.onDisk { () throws(DiskError) in
-            try Disk.syncDirectory(walCopy)
-            try Disk.syncDirectory(Disk.parent(of: walCopy))
+        let names = try BuildSite.onDisk { () throws(SystemError) in try FileSystem.names(in: wal) }
+        for name in names where SegmentName(name) != nil { try StoredFile.copy(wal + "/" + name, to: walCopy + "/" + name) }
+        try BuildSite.onDisk { () throws(SystemError) in
+            try FileSystem.syncDirectory(walCopy)
+            try FileSystem.syncDirectory(FileSystem.parent(of: walCopy))
         }
     }
 }
