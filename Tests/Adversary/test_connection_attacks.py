@@ -1,4 +1,4 @@
-"""Attacks with connections: a stranger must not use up descriptors, memory for unfinished messages, or the member's time."""
+"""Connection attacks: an unauthenticated client must not exhaust file descriptors, memory for partial messages, or CPU time."""
 
 import http.client
 import json
@@ -13,7 +13,7 @@ WATCH = "/etcdserverpb.Watch/Watch"
 
 
 def tell(connection, data):
-    """Whether the server still takes bytes."""
+    """Returns whether the server accepted the data."""
     try:
         connection.sendall(data)
         return True
@@ -22,7 +22,7 @@ def tell(connection, data):
 
 
 def newcomer(victim, value=b"1"):
-    """Somebody who connects now, and puts."""
+    """Opens a new connection and puts a key."""
     with grpc.insecure_channel("%s:%d" % (victim.host, victim.port)) as channel:
         call = channel.unary_unary(PUT)
         return call(b"\x0a\x08newcomer\x12" + varint(len(value)) + value, timeout=30)
@@ -38,7 +38,7 @@ def varint(value):
 
 @attack(memory_max=60, descriptors=400)
 def silent_connections(victim):
-    """connections that say nothing keep nobody out, and leave descriptors for the log and the members"""
+    """Idle connections lock out no client, and leave file descriptors for the WAL and for peers."""
     held = []
     try:
         for index in range(600):
@@ -61,7 +61,7 @@ def silent_connections(victim):
 
 @attack(memory_max=60, descriptors=400)
 def busy_connections(victim):
-    """connections that all have a call keep out nobody who comes from elsewhere"""
+    """Connections with open calls do not lock out clients from other addresses."""
     held = []
     try:
         for index in range(500):
@@ -73,7 +73,7 @@ def busy_connections(victim):
                 connection.connect((victim.host, victim.port))
                 HTTP2(connection).open(WATCH)
             except OSError:
-                pass  # Refused: nobody else may be.
+                pass  # The server may reject the attacker, but no other client.
             if index % 100 == 99:
                 newcomer(victim)
         expect(victim.descriptors() <= 400 - 44, "descriptors are left")
@@ -84,7 +84,7 @@ def busy_connections(victim):
 
 @attack(memory_max=80)
 def unfinished_messages(victim):
-    """messages that one client leaves unfinished take room from nobody else"""
+    """One client's partial messages do not use up the memory budget of other clients."""
     piece = b"\0" + struct.pack(">I", 1_500_000) + bytes(16_379)
     with victim.http2() as connection:
         streams = [connection.open(PUT) for _ in range(300)]
@@ -104,7 +104,7 @@ def unfinished_messages(victim):
 
 @attack(memory_max=350)
 def unfinished_bodies(victim):
-    """bodies of plain HTTP that never end take their share at most"""
+    """HTTP/1.1 bodies that never end use a bounded amount of memory."""
     held = []
     try:
         for index in range(150):
@@ -113,7 +113,7 @@ def unfinished_bodies(victim):
             if index % 3:
                 head = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 3900000\r\n\r\n"
             else:
-                # A WebSocket, and the beginning of a message to it.
+                # Open a WebSocket and start a message on it.
                 tell(connection, b"GET /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n"
                      b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n")
                 expect(b" 101 " in connection.recv(1000), "a WebSocket opens")
@@ -128,7 +128,7 @@ def unfinished_bodies(victim):
 
 @attack(memory_max=1400)
 def unread_answers(victim):
-    """answers that nobody reads do not fill the memory, however many connections ask for them"""
+    """Unread responses use a bounded amount of memory, however many connections request them."""
     victim.put(b"large", bytes(900_000))
     question = HTTP2.message(b"\x0a\x05large")
     held = []
@@ -142,7 +142,7 @@ def unread_answers(victim):
                     connection.send(HTTP2.DATA, HTTP2.END_STREAM, stream, question)
                 except OSError:
                     break
-        # Time enough for all answers to be made.
+        # Give the server time to produce all responses.
         for _ in range(100):
             newcomer(victim)
     finally:
@@ -152,7 +152,7 @@ def unread_answers(victim):
 
 @attack(memory_max=150)
 def repeated_fields(victim):
-    """a head that names a large field again and again costs what it takes on the wire, not what it stands for"""
+    """Headers that repeatedly refer to a large HPACK entry cost their encoded size, not their decoded size."""
     with victim.http2() as connection:
         large = HTTP2.field("x-large", b"a" * 3_900, 0x40)
         stream = connection.next
@@ -174,7 +174,7 @@ def repeated_fields(victim):
 
 @attack(memory_max=250)
 def open_streams(victim):
-    """streams that are opened and left cost a bounded amount of memory"""
+    """Streams that are opened and abandoned use a bounded amount of memory."""
     with victim.http2() as connection:
         connection.socket.settimeout(5)
         head = HTTP2.head(PUT)
@@ -193,7 +193,7 @@ def open_streams(victim):
 
 @attack(memory_max=100)
 def changing_settings(victim):
-    """a client that changes its settings all the time is not followed for ever"""
+    """A flood of SETTINGS frames does not keep the server busy."""
     with victim.http2() as connection:
         for _ in range(5000):
             connection.open(WATCH)
@@ -208,10 +208,10 @@ def changing_settings(victim):
 
 @attack(memory_max=150)
 def large_posts(victim):
-    """JSON that takes long to read holds up nobody"""
+    """JSON that is slow to parse does not block other clients."""
     answers = set()
     for index in range(10):
-        # Too much padding to be base64, and a value as large as may be.
+        # Alternate between invalid base64 (too much padding) and a value of nearly the maximum size.
         text = (b"Yg==", 900_000) if index % 2 else (b"YmJi", 480_000)
         body = b'{"key":"YQ==","value":"' + text[0] * text[1] + b'"}'
         with victim.socket() as connection:
@@ -222,7 +222,7 @@ def large_posts(victim):
 
 
 def post(victim, path, token="", **fields):
-    """A request to the gateway: status and answer."""
+    """Sends a request to the JSON gateway. Returns the status and the decoded response."""
     connection = http.client.HTTPConnection(victim.host, victim.port, timeout=20)
     connection.request("POST", "/v3/" + path, json.dumps(fields), {"Authorization": token} if token else {})
     answer = connection.getresponse()
@@ -231,7 +231,7 @@ def post(victim, path, token="", **fields):
 
 @attack(memory_max=30, refusals=("user name is empty",))
 def posts_of_nobody(victim):
-    """while authentication is on, long JSON is not read from those who do not show who they are"""
+    """With authentication on, large JSON bodies of unauthenticated clients are rejected without being read."""
     post(victim, "auth/user/add", name="root", password="p")
     post(victim, "auth/user/grant", user="root", role="root")
     expect(post(victim, "auth/enable")[0] == 200, "authentication is on")

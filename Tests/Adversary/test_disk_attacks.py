@@ -9,7 +9,7 @@ FULL = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
 
 
 def fill(victim, count, prefix=b"/many/", size=10):
-    """So many keys, in transactions."""
+    """Writes `count` keys in transactions."""
     for start in range(0, count, 1000):
         txn = victim.node.type("KV/Txn")()
         for number in range(start, min(start + 1000, count)):
@@ -20,7 +20,7 @@ def fill(victim, count, prefix=b"/many/", size=10):
 
 @attack(size=3, flags=["--max-txn-ops", "1000", "--election-timeout", "500"], memory_max=400, alone=True)
 def delete_of_many(victim):
-    """a delete that takes longer than an election timeout leaves the leader in its place"""
+    """A delete that takes longer than the election timeout does not cause an election."""
     leader = victim.cluster.leader()
     fill(victim, 300_000)
     term = leader.status().raftTerm
@@ -39,7 +39,7 @@ def delete_of_many(victim):
 
 @attack(flags=["--quota-backend-bytes", str(48 << 20)], refusals=[FULL], memory_max=150)
 def snapshot_not_read(victim):
-    """a snapshot that nobody reads makes the store grow, and the quota sees it"""
+    """An unread snapshot makes the store grow, and the quota limits that growth."""
     for number in range(40):
         victim.put(b"large/%d" % number, os.urandom(200_000))
     with victim.http2() as connection:
@@ -48,7 +48,7 @@ def snapshot_not_read(victim):
         until("the store is read", lambda: victim.node.metric("etcd_mvcc_db_open_read_transactions") > 0)
         written = 0
         try:
-            # Ten times the quota, always the same keys, and what is older is compacted away.
+            # Overwrite the same keys with up to ten times the quota, compacting old revisions.
             while written < 480 << 20:
                 for number in range(40):
                     answer = victim.put(b"large/%d" % number, os.urandom(200_000), seconds=30)

@@ -1,14 +1,14 @@
-"""Attacks on identities: what a certificate makes of its owner, and what it does not."""
+"""Attacks on certificate identities."""
 
 from adversary import CLIENT_PORT, attack, expect, grpc, words
 
 
-# A put that was under way when authentication began has no user yet, and is refused: so does a real server.
+# A put that is in flight when authentication is enabled has no user and is rejected, as in etcd.
 @attack(tls=True, refusals=["user name is empty"])
 def a_host_is_no_user(victim):
-    """who has the keys of a host that issues certificates is not the user root by them"""
+    """A certificate issued by a host's intermediate CA cannot authenticate as the user root."""
     certificates, target = victim.cluster.certificates, "%s:%d" % (victim.host, CLIENT_PORT)
-    # The unit that such a host is bound to (Certificate.hostUnit), and what an authority itself may certify.
+    # A host's intermediate CA is constrained to this organizational unit (Certificate.hostUnit); the root CA is not.
     certificates.issue("forged", subject="/O=main/OU=covey host/CN=root")
     certificates.issue("genuine", subject="/O=main/CN=root")
     for name in ("root", "client"):

@@ -5,7 +5,7 @@ from adversary import PEER_PORT, attack
 
 @attack(memory_max=20)
 def noise(victim):
-    """random bytes at any port end their connection and nothing else"""
+    """Random bytes on any port close that connection and have no other effect."""
     ports = [victim.port] if victim.cluster is None else [victim.port, PEER_PORT]
     answered = 0
     for round in range(200):
@@ -19,5 +19,5 @@ def noise(victim):
                 while connection.recv(65536):
                     pass
             except OSError:
-                pass  # Closed before all of it was read: as good.
+                pass  # The server may close the connection before it has read everything.
     return "%d of 200 connections were told something before their end" % answered

@@ -1,4 +1,4 @@
-"""Attacks by clients that request lists of everything and do not read them."""
+"""Attacks by clients that request large ranges and do not read the responses."""
 
 import struct
 
@@ -8,7 +8,7 @@ DESCEND, BY_REVISION = 2, 3
 
 
 def fill(victim, megabytes):
-    """Keys of 1 kB, a hundred in a transaction."""
+    """Writes values of 1 kB, 100 per transaction."""
     for first in range(0, megabytes * 1000, 100):
         request = victim.node.type("KV/Txn")()
         for i in range(first, first + 100):
@@ -18,7 +18,7 @@ def fill(victim, megabytes):
 
 
 def ask(victim, connection, count, **fields):
-    """Asks for everything so many times, and gives no window but the 64 kB that every connection begins with."""
+    """Requests all keys `count` times, without extending the initial flow-control window of 64 kB."""
     request = victim.node.type("KV/Range")(key=b"list/", range_end=b"list0", **fields).SerializeToString()
     for _ in range(count):
         stream = connection.open("/etcdserverpb.KV/Range")
@@ -27,7 +27,7 @@ def ask(victim, connection, count, **fields):
 
 @attack(memory_max=150)
 def unread_lists(victim):
-    """lists that nobody reads take some ten kilobytes each, not their length"""
+    """An unread range response uses some tens of kilobytes, regardless of its length."""
     fill(victim, 10)
     victim.forget_peak()
     connections = [victim.http2() for _ in range(10)]
@@ -46,14 +46,14 @@ def unread_lists(victim):
 
 @attack(memory_max=400)
 def sorted_lists(victim):
-    """lists that have to be sorted share their memory, and what has no room is told so"""
+    """Sorted ranges share a memory budget, and requests that exceed it are rejected."""
     fill(victim, 50)
     victim.forget_peak()
     connections, refused = [victim.http2() for _ in range(10)], 0
     for connection in connections:
         ask(victim, connection, 40, sort_order=DESCEND, sort_target=BY_REVISION)
     for connection in connections:
-        # An answer begins when it is sorted.
+        # The headers of a response arrive once it is sorted.
         begun = set()
         connection.socket.settimeout(300)
         while len(begun) < 40:
@@ -69,7 +69,7 @@ def sorted_lists(victim):
 
 @attack(memory_max=100)
 def a_list_that_holds_up_a_compaction(victim):
-    """a compaction waits for who reads, and not for ever for who stands still"""
+    """A compaction waits for active readers, but not indefinitely for a stalled one."""
     fill(victim, 4)
     with victim.http2() as connection:
         ask(victim, connection, 1)
@@ -80,7 +80,7 @@ def a_list_that_holds_up_a_compaction(victim):
         fill(victim, 4)
         revision = victim.put(b"x", b"1").header.revision
         victim.call("KV/Compact", revision=revision, physical=True, seconds=60)
-        # What was queued comes first, then the reason.
+        # The queued data arrives first, then the status.
         connection.socket.sendall(b"".join(
             connection.frame(connection.WINDOW, 0, stream, struct.pack(">I", 1 << 24)) for stream in (0, 1)))
         while True:

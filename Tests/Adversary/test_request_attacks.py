@@ -1,4 +1,4 @@
-"""Attacks with requests that could stop a member once it has accepted them, or that would do something for a stranger."""
+"""Attacks with requests that could crash a member once accepted, or that would act for an unauthenticated client."""
 
 import itertools
 
@@ -6,7 +6,7 @@ from adversary import attack, expect, grpc, until, words
 
 
 def refused(call, *arguments, **fields):
-    """The words of a refusal; fails when there is none."""
+    """Expects the call to fail, and returns its status code and message."""
     try:
         call(*arguments, **fields)
     except grpc.RpcError as error:
@@ -15,7 +15,7 @@ def refused(call, *arguments, **fields):
 
 
 def raw(victim, method, body, seconds=10, metadata=()):
-    """A call whose message is these bytes. The length of the answer, or the refusal."""
+    """Sends `body` as the request message. Returns the length of the response, or the error."""
     call = victim.node.open().unary_unary(method, request_serializer=bytes, response_deserializer=bytes)
     try:
         return len(call(body, timeout=seconds, metadata=metadata))
@@ -24,7 +24,7 @@ def raw(victim, method, body, seconds=10, metadata=()):
 
 
 def authenticated(victim):
-    """Users root and u (who may write below u/), and authentication on. Their tokens."""
+    """Enables authentication with the users root and u, who may write below u/. Returns their tokens."""
     for name, role in (("root", "root"), ("u", "r")):
         victim.call("Auth/UserAdd", name=name, password=name)
         victim.call("Auth/RoleAdd", name=role)
@@ -36,7 +36,7 @@ def authenticated(victim):
 
 @attack(size=3)
 def unreadable_requests(victim):
-    """bytes that are no request are refused, or mean the same to every member"""
+    """Malformed requests are rejected, or are applied identically by every member."""
     taken = 0
     for service, methods in {
             "Auth": "RoleAdd UserGet RoleGet UserDelete UserGrantRole RoleRevokePermission UserList RoleList",
@@ -50,7 +50,7 @@ def unreadable_requests(victim):
 
 @attack()
 def nested_transactions(victim):
-    """transactions inside each other end at a bound, however many operations are allowed"""
+    """The nesting depth of transactions is bounded, however many operations are allowed."""
     deep = b""
     while len(deep) < 200_000:
         for field in (b"\x22", b"\x12"):
@@ -68,7 +68,7 @@ NOBODY = ("user name is empty",)
 
 @attack(refusals=NOBODY, flags=["--quota-backend-bytes", "1000000", "--bcrypt-cost", "4"])
 def strangers(victim):
-    """with authentication on, who has not logged in renews no lease, raises no alarm and learns nothing"""
+    """With authentication on, an unauthenticated client cannot renew a lease, raise an alarm or read cluster state."""
     root, user = authenticated(victim)
     lease = victim.call("Lease/LeaseGrant", TTL=2, metadata=root).ID
     victim.call("KV/Put", key=b"leased", value=b"1", lease=lease, metadata=root)
@@ -99,7 +99,7 @@ def strangers(victim):
 
 @attack(refusals=NOBODY, flags=["--bcrypt-cost", "12"])
 def logins(victim):
-    """who guesses passwords holds up nobody who knows his, and nobody's processor once he has gone"""
+    """Password guessing does not delay valid logins, and uses no CPU time after the attacker has disconnected."""
     root, _ = authenticated(victim)
     guess = victim.node.type("Auth/Authenticate")(name="root", password="wrong").SerializeToString()
     with victim.http2() as stranger:
@@ -123,7 +123,7 @@ def logins(victim):
 
 @attack(refusals=NOBODY, flags=["--bcrypt-cost", "4"])
 def permissions_that_go(victim):
-    """a watch ends with the permission for it, with the user, and when a cluster begins to ask who watches"""
+    """A watch is canceled when its permission is revoked, when its user is deleted, and when authentication is enabled."""
     def watch(key, metadata=()):
         create = victim.node.type("Watch/Watch")(create_request={"key": key})
         stream = victim.stream("Watch/Watch", iter([create]), metadata=metadata, seconds=30)
@@ -137,7 +137,7 @@ def permissions_that_go(victim):
     root, user = authenticated(victim)
     end(everybody, "user name is empty")
     his, others = watch(b"u/1", user), watch(b"u/1", root)
-    # A lock is handed on, though nobody watches without a permission.
+    # A lock still passes to the next waiter, although watches now need a permission.
     first = victim.call("/v3lockpb.Lock/Lock", name=b"u/l", metadata=user)
     waiting = victim.node.open().unary_unary(
         "/v3lockpb.Lock/Lock", request_serializer=bytes, response_deserializer=bytes).future(

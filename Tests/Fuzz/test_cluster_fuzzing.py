@@ -1,10 +1,6 @@
 #!/usr/bin/env python3
-"""Sends random requests to all ports of a cluster of three.
-
-They come first without authentication, then with it. Afterwards all members must run, and agree about every key, user and role.
-
-    cluster.py [--seconds N] [--calls N] [--seed S] [--covey "PROGRAM server"] [--generator PROGRAM]
-"""
+"""Sends random requests to all ports of a three-member cluster, with and without authentication. Afterwards all members must be running
+and agree on every key, user and role."""
 
 import argparse
 import json
@@ -23,12 +19,12 @@ from cluster import CLIENT_PORT, PEER_PORT, Cluster, Failure, Programs, expect, 
 
 
 def page(node, path, body=None):
-    """What the members' port answers: nobody has to log in there."""
+    """Queries an endpoint on the peer port, which needs no authentication."""
     return json.loads(node.http(path, PEER_PORT, json.dumps(body) if body else None)[1])
 
 
 def alike(cluster):
-    """Waits until all members have applied the same, and compares what that is."""
+    """Waits until all members have applied the same entries, and compares their hashes."""
     def look():
         states = [node.call("Auth/AuthStatus", seconds=30) for node in cluster]
         revisions = {(s.header.revision, s.authRevision, s.enabled) for s in states}
@@ -42,7 +38,7 @@ def alike(cluster):
 
 
 def log_in(cluster):
-    """A root and a user who may do something, and their tokens."""
+    """Enables authentication with root and an ordinary user. Returns their tokens."""
     node = cluster[1]
     for name, role in (("root", "root"), ("app", "keys")):
         node.call("Auth/UserAdd", name=name, password=name)
@@ -54,7 +50,7 @@ def log_in(cluster):
 
 
 def calmed(cluster, tokens, generator):
-    """What the generator says at its end. It raises alarms as well, and while there is one nearly every write is refused."""
+    """Returns the generator's output once it exits. Until then, disarms the alarms that it raises, which would block most writes."""
     metadata = [("token", token) for token in tokens[:1]]
     while True:
         try:
@@ -65,7 +61,7 @@ def calmed(cluster, tokens, generator):
             for alarm in cluster[1].call("Maintenance/Alarm", metadata=metadata).alarms:
                 cluster[1].call("Maintenance/Alarm", action=2, memberID=alarm.memberID, alarm=alarm.alarm, metadata=metadata)
         except grpc.RpcError:
-            continue  # Busy, or root was deleted.
+            continue  # The member is busy, or root was deleted.
 
 
 def round_of(programs, arguments, seed, with_tokens):

@@ -1,9 +1,6 @@
 #!/usr/bin/env python3
-"""Turns bits over in the stores of members, at rest and while they serve. No wrong byte may be answered, and the members must mend
-themselves with the help of the others.
-
-    rot.py [--seed S] [NAME...]
-"""
+"""Flips bits in the stores of stopped and running members. No corrupt byte may reach a client, and a member must repair its store from
+its peers."""
 
 import json
 import os
@@ -34,13 +31,13 @@ def flip(node, places, bit):
 
 
 def filled(c):
-    """Keys with values of all sizes, written more than once; what each must be."""
+    """Writes and overwrites keys with values of many sizes. Returns the expected value of each key."""
     values = {}
     for number in range(300):
         key = "key %03d" % (number % 200)
         values[key] = b"<%s %d>" % (key.encode(), number) + c.random.randbytes(c.random.choice([5, 200, 3000, 20000]))
         c[1 + number % len(c.nodes)].put(key, values[key])
-    # What follows is in memory for a moment, and a snapshot makes each member write all of it.
+    # Recent writes are still in memory. A snapshot makes each member flush them to its store.
     for node in c:
         for _ in node.stream("Maintenance/Snapshot", iter([node.type("Maintenance/Snapshot")()])):
             pass
@@ -54,7 +51,7 @@ def right(c, node, values):
 
 
 def places(node, value):
-    """Where the file has the middle of a value: pages that are free again may still have it, too."""
+    """Returns the file offsets of all copies of a value, including stale copies in free pages."""
     with open(store(node), "rb") as file:
         content, part, found = file.read(), value[:40], []
     while True:
@@ -67,15 +64,15 @@ def places(node, value):
 
 
 def flipped_at_rest(stage):
-    """Bits anywhere in the file: in values, in keys, in the tree itself. Whatever cannot be mended revision by revision comes with
-    the store of another member."""
+    """Flips bits anywhere in the file: in values, keys and the B-tree. Damage that cannot be repaired revision by revision is repaired
+    with another member's whole store."""
     c = stage.cluster(3)
     values = filled(c)
     node, ways = c[2], []
     for count in (1, 1, 40, 0):
         node.kill()
         size = os.path.getsize(store(node))
-        # The last time, the heads of pages: without them the file is no tree.
+        # The last round damages all page headers, which destroys the B-tree.
         flip(node, [c.random.randrange(size) for _ in range(count)] or range(2 * 4096 + 10, size, 4096), c.random.randrange(8))
         before = len(node.log())
         node.start()
@@ -83,7 +80,7 @@ def flipped_at_rest(stage):
         right(c, node, values)
         ways += [line.split('"by":"')[1].split('"')[0] for line in node.log()[before:].split("\n") if WHOLE in line]
     expect("the store of" in ways[-1], "another member has sent its store")
-    # The last of them: a place that is certainly in use, in a process that ended in order and so has no reason for doubt.
+    # Finally damage a value that is certainly live, after a clean shutdown that gives the member no reason to suspect its store.
     expect(node.stop() in (0, -15), "it stops")
     flip(node, places(node, values["key 150"]), 3)
     node.start()
@@ -94,7 +91,7 @@ def flipped_at_rest(stage):
 
 
 def flipped_while_it_serves(stage):
-    """A client asks for the very key: the right value, or none, from a member that is there again a moment later."""
+    """A client that reads the damaged key gets the correct value or an error, and the member repairs itself without exiting."""
     c = stage.cluster(3)
     values = filled(c)
     node = c.leader()
@@ -116,7 +113,7 @@ def flipped_while_it_serves(stage):
 
 
 def found_by_the_scrub(stage):
-    """Nobody asks for a revision that is no longer the newest."""
+    """The background scrub finds damage in an old revision that no client reads."""
     c = stage.cluster(3, flags={"covey": ["--scrub-interval", "500ms"]})
     values = filled(c)
     c[1].put("key 170", b"newer")
@@ -130,7 +127,7 @@ def found_by_the_scrub(stage):
 
 
 def each_its_own(stage):
-    """All members have lost a bit, each another one."""
+    """Every member has a flipped bit in a different record."""
     c = stage.cluster(3)
     values = filled(c)
     keys = ["key 155", "key 165", "key 175"]
@@ -148,7 +145,7 @@ def each_its_own(stage):
 
 
 def asked_by_a_stranger(stage):
-    """Members send their stores where nobody needs them, to the leader as well. That changes nothing."""
+    """Stores that are sent to healthy members, including the leader, have no effect."""
     c = stage.cluster(3)
     values = filled(c)
     leader, term = c.leader(), c.leader().status().raftTerm
@@ -162,7 +159,7 @@ def asked_by_a_stranger(stage):
                 try:
                     return urllib.request.urlopen(ask, timeout=5).status == 202
                 except urllib.error.HTTPError as error:
-                    # Only one store leaves at a time.
+                    # A member sends only one store at a time.
                     return error.code == 404 if other is node else False
             until("%s sends its store to %s" % (node.name, other.name), sent)
     until("all have arrived", lambda: all("sent database snapshot" in node.log() for node in c))
@@ -172,7 +169,7 @@ def asked_by_a_stranger(stage):
 
 
 def between_two_names(stage):
-    """The power failed when one store was to take the place of another one, and neither had its name."""
+    """Simulates a power failure between the two renames that replace a store."""
     c = stage.cluster(3, flags={"covey": ["--snapshot-count", "50"]})
     values, node = filled(c), c[2]
     until("its log begins behind a snapshot", lambda: "saved snapshot" in node.log())
@@ -185,7 +182,7 @@ def between_two_names(stage):
 
 
 def older_data(stage):
-    """What an older release has made gets its checksums at the first start after the format was raised."""
+    """A store in the older format gets checksums at the first start after the format upgrade."""
     c = stage.unstarted(3)
     for node in c:
         os.makedirs(os.path.join(node.data, "member"), mode=0o700)
@@ -230,7 +227,7 @@ def accept_damage(node, *flags):
 
 
 def started_before_the_others(stage):
-    """The damaged member must not use its record because nobody answers at first, and the others must not exit because of it."""
+    """The damaged member must not use its record while no peer is reachable, and the peers must not exit because of it."""
     c = stage.cluster(3, flags={"covey": ["--feature-gates", "InitialCorruptCheck=true"]})
     values, node = filled(c), c[1]
     stopped_and_damaged(c, values, {node: "key 180"})
@@ -277,7 +274,7 @@ def same_record_everywhere(stage):
 
 
 def alone(stage):
-    """Nobody has the right bytes: the member exits, and serves them only after an operator has accepted them."""
+    """No other member has the correct bytes: the member exits, and serves the damaged value only after an operator has accepted it."""
     c = stage.cluster(1)
     values, node = filled(c), c[1]
     flip(node, places(node, values["key 180"]), 2)
@@ -356,7 +353,7 @@ def hidden_at_rest(stage):
 
 
 def hidden_while_serving(stage):
-    """Whatever comes across the page first starts the repair, and passes nothing incomplete on."""
+    """Whichever reader reaches the page first starts the repair, and returns no incomplete result."""
     c = stage.cluster(3)
     node = c[2]
     write_small_keys(c[1])
@@ -382,7 +379,7 @@ def hidden_while_serving(stage):
 
 
 def hidden_behind_a_saved_index(stage):
-    """A start with a saved index does not walk the records that the index names."""
+    """A start with a saved index does not read the records, so the first read must detect the damage."""
     node = single(stage)
     write_small_keys(node)
     # Long keys make the index large enough to be saved.
@@ -409,7 +406,7 @@ def hidden_from_the_scrub(stage):
 
 
 def damaged_meta_pages(stage):
-    """The magic number, the version, the flags of the free list, and the last page. The first start repairs each."""
+    """Damages the magic number, the version, the flags of the free list and the last page number. The next start repairs each."""
     c = stage.cluster(3)
     node = c[2]
     write_small_keys(c[1])
@@ -423,7 +420,7 @@ def damaged_meta_pages(stage):
 
 
 def damaged_free_list(stage):
-    """No read comes across it, and LMDB would abort in the first commit."""
+    """No read touches the free list, but LMDB would abort in the first commit."""
     node = single(stage)
     write_small_keys(node)
     node.stop()
@@ -435,7 +432,7 @@ def damaged_free_list(stage):
 
 
 def offline_commands_refuse_damage(stage):
-    """They would give the damaged bytes valid checksums."""
+    """Offline commands refuse a damaged store, because they would give the damaged bytes valid checksums."""
     node = single(stage)
     write_small_keys(node)
     node.stop()
@@ -457,7 +454,7 @@ def offline_commands_refuse_damage(stage):
 
 
 def undecodable_record(stage):
-    """Nothing recommends accept-damage for a record that it would refuse."""
+    """No message recommends accept-damage for a record that the command would refuse."""
     node = single(stage)
     node.put("the-key", "value")
     node.stop()

@@ -1,11 +1,9 @@
 #!/usr/bin/env python3
-"""Mixes releases in one cluster. Covey runs at every level beside real members of 3.4 to 3.7: joining both ways, promoted,
-leading, receiving stores, upgraded and downgraded step by step while a client writes. At the end all members must hold the same
-data with every acknowledged write, and no member may have panicked.
+"""Tests Covey's compatibility versions in clusters with etcd 3.5 to 3.7: joins in both directions, promotion, leadership, snapshots,
+and step-by-step upgrades and downgrades while a client writes. At the end all members must hold the same data with every acknowledged
+write, and none may have panicked.
 
-    levels.py [--etcd36 PROGRAM] [--etcd37 PROGRAM] [--seed S] [NAME...]
-
-Scenarios whose programs are not given are skipped.
+Tests that need etcd 3.6 or 3.7 run only with `--etcd36=BINARY` and `--etcd37=BINARY`.
 """
 
 import json
@@ -15,7 +13,7 @@ from cluster import Writer, expect, scenario_main, until
 import mixed
 
 RELEASE = {"etcd34": "3.4", "etcd35": "3.5", "etcd36": "3.6", "etcd37": "3.7"}
-# From 3.6 on a real member can be told to let entries go soon, too.
+# From 3.6 on, etcd can also be configured to truncate its log early.
 SOON = ["--snapshot-count", "100", "--snapshot-catchup-entries", "10"]
 FLAGS = {**mixed.SOON, "etcd36": SOON, "etcd37": SOON}
 
@@ -25,7 +23,7 @@ def level(name):
 
 
 def versions(node):
-    """(server, cluster, storage) as Status and /version tell them, which must agree."""
+    """Returns the server, cluster and storage version. Status and /version must agree on them."""
     told = json.loads(node.http("/version")[1])
     status = node.status()
     expect(status.version == told["etcdserver"], "Status and /version of %s: %s, %s" % (node.name, status, told))
@@ -35,7 +33,7 @@ def versions(node):
 
 
 def at(c, release):
-    """All members have come to this cluster version, and their stores with it."""
+    """Waits until all members report this cluster version and storage version."""
     for node in c.running:
         def there():
             _, cluster, storage = versions(node)
@@ -51,7 +49,7 @@ def nobody_panicked(c):
 
 
 class Load:
-    """A writer during the whole scenario; every acknowledged write is there at the end, in each member's history."""
+    """A writer that runs during the whole test. `end` checks that acknowledged writes are in the members' history."""
 
     def __init__(self, c):
         self.c, self.writer = c, Writer(lambda: c.running, pause=0.01)
@@ -71,7 +69,7 @@ class Load:
 
 
 def ours_among(kind):
-    """A Covey member joins three real ones, leads them, and stores go both ways."""
+    """A Covey member joins three etcd members and leads them. Snapshots are sent in both directions."""
     def scenario(stage):
         c = stage.cluster(kind=[kind] * 3, flags=FLAGS)
         release = RELEASE[kind]
@@ -103,13 +101,14 @@ def ours_among(kind):
 
 
 def among_ours(kind):
-    """A real member joins three of ours, which nobody told a level, leads them, and stores go both ways."""
+    """An etcd member joins three Covey members with the default compatibility version and leads them. Snapshots are sent in both
+    directions."""
     def scenario(stage):
         release = "3.5"
         c = stage.cluster(flags={**FLAGS, "covey": SOON})
         at(c, release)
         load = Load(c)
-        # The first gets the log from its beginning, the second a store.
+        # The first new member receives the whole log, and the second a snapshot.
         for number in (4, 5):
             real = c.add(number, kind=kind, learner=True)
             c.promote(real)
@@ -131,7 +130,7 @@ def among_ours(kind):
 
 
 def lower(c, release, replace):
-    """A downgrade as an operator does it: asked for, waited for, each member replaced; it ends by itself."""
+    """Downgrades as an operator would: validate, enable, wait, and replace each member. The downgrade then ends automatically."""
     node = c.running[0]
     node.refused("INVALID_ARGUMENT etcdserver: invalid downgrade target version", "Maintenance/Downgrade", action=1, version="3.1")
     expect(node.call("Maintenance/Downgrade", action=0, version=release).version in (
@@ -152,7 +151,7 @@ def lower(c, release, replace):
 
 
 def down_and_up(stage):
-    """Covey alone, from the newest level to 3.5 and back up; below, a real 3.5 member joins and leads."""
+    """Downgrades a Covey cluster from 3.7 to 3.5, lets an etcd 3.5 member join and lead, and upgrades again."""
     flags = SOON + ["--downgrade-check-time", "500ms"]
     c = stage.cluster(flags={**FLAGS, "covey": flags + level("3.7")})
     at(c, "3.7")
@@ -180,7 +179,7 @@ def down_and_up(stage):
 
 
 def real_ones_down(stage):
-    """One of ours, one of 3.7 and one of 3.6 that came last: down to 3.5 with the real programs, on the same directories."""
+    """Downgrades two Covey members and one etcd member from 3.7 to 3.5, on the same data directories."""
     c = stage.cluster(kind=["covey", "etcd37", "covey"], flags={**FLAGS, "covey": SOON + level("3.7")})
     at(c, "3.7")
     load = Load(c)
@@ -194,8 +193,8 @@ def real_ones_down(stage):
 
 
 def through_the_releases(stage):
-    """Members of 3.5 write what ends a member of 3.7 that finds it in the log; they are replaced by ours, and 3.7 can join."""
-    # Ours keep all of the log that they may keep.
+    """etcd 3.5 writes log entries that crash etcd 3.7. After Covey members have replaced the 3.5 members, 3.7 can join."""
+    # The Covey members keep as much of the log as they can.
     c = stage.cluster(kind=["etcd35"] * 3, flags={"covey": level("3.7")})
     load = Load(c)
     number = 3

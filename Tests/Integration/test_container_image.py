@@ -1,9 +1,6 @@
 #!/usr/bin/env python3
-"""Runs our container image in place of etcd's, in the static pod of a control plane made by kubeadm, with its flags, probes,
-paths and the data that etcd left there. Needs root, to run the image's program as a container would.
-
-    image.py [--covey 'PROGRAM server'] [NAME...]
-"""
+"""Runs Covey's container image in place of etcd's in a kubeadm static pod, with kubeadm's flags, probes and paths, on the data that
+etcd left. Needs root to isolate the process as a container runtime would."""
 
 import hashlib
 import http.client
@@ -21,17 +18,17 @@ from certificates import Certificates
 ROOT = os.path.join(HERE, "../..")
 PKI, DATA = "/etc/kubernetes/pki/etcd", "/var/lib/etcd"
 METRICS_PORT = 2381
-# What kubeadm writes for an image whose tag is before 3.6.0, and since.
+# The flags that kubeadm writes for image tags before 3.6.0, and from 3.6.0 on.
 SPELLINGS = {
     "3.5": ["--experimental-initial-corrupt-check=true", "--experimental-watch-progress-notify-interval=5s"],
     "3.6": ["--feature-gates=InitialCorruptCheck=true", "--watch-progress-notify-interval=5s"],
 }
-# Liveness until 1.30, and the three since 1.31.
+# The liveness probe up to Kubernetes 1.30, and the three probes since 1.31.
 PROBES = ("/health?exclude=NOSPACE&serializable=true", "/livez", "/readyz", "/readyz")
 
 
 class Image:
-    """An OCI layout, opened as a container engine opens it: everything by its digest."""
+    """An OCI image layout. Like a container runtime, it verifies every blob against its digest."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -47,7 +44,7 @@ class Image:
         return data
 
     def unpack(self, tag, folder):
-        """The files of a tag in `folder`; returns its configuration."""
+        """Extracts the layers of a tag, and returns the image's configuration."""
         manifest = json.loads(self.blob(self.tags[tag]))
         config = json.loads(self.blob(manifest["config"]))
         os.makedirs(folder)
@@ -60,7 +57,7 @@ class Image:
 
 
 class Container:
-    """One root folder; each process in it is the first of its own, as in a container."""
+    """An unpacked image. Each command runs in its root directory as PID 1 of a new namespace."""
 
     def __init__(self, image, tag, folder):
         self.root, self.config = folder, image.unpack(tag, folder)
@@ -81,7 +78,7 @@ class Container:
         return dict(line.split("=", 1) for line in self.config["Env"])
 
     def run(self, *words, status=0):
-        # The engine looks for the program in the image.
+        # The command is resolved with the image's PATH.
         done = subprocess.run(self.argv(words), env=self.environment, capture_output=True, text=True, check=False)
         expect(done.returncode == status, "%s ended with %s: %s%s" % (" ".join(words), done.returncode, done.stdout, done.stderr))
         return done.stdout + done.stderr
@@ -92,7 +89,7 @@ class Container:
 
     @staticmethod
     def end(process):
-        """As an engine does it: a signal to the first process in the container, and half a minute."""
+        """Stops the container as a runtime does: sends SIGTERM to its PID 1 and waits for 30 s."""
         with open("/proc/%d/task/%d/children" % (process.pid, process.pid)) as file:
             os.kill(int(file.read()), signal.SIGTERM)
         return process.wait(30)
@@ -103,7 +100,7 @@ class Container:
 
 
 class Pod:
-    """What kubeadm writes into /etc/kubernetes/manifests/etcd.yaml, for a node of this name."""
+    """The static pod that kubeadm writes to /etc/kubernetes/manifests/etcd.yaml."""
 
     def __init__(self, container, certificates, host, local):
         self.container, self.certificates, self.host, self.local = container, certificates, host, local
@@ -125,7 +122,7 @@ class Pod:
             "--peer-trusted-ca-file=%s/ca.crt" % pki, "--snapshot-count=10000", "--trusted-ca-file=%s/ca.crt" % pki]
 
     def start_etcd(self, program):
-        """The real one, outside of the container, on the same files."""
+        """Starts the real etcd outside the container, on the same files."""
         self.is_real = True
         words = self.command("3.5", self.container.path(PKI), self.container.path(DATA))
         self.process = subprocess.Popen([program] + words[1:], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
@@ -147,7 +144,7 @@ class Pod:
             until("%s says that all is well" % path, lambda path=path: self.process.poll() is None and self.probe(path) == 200)
 
     def ask(self, *words):
-        """What etcdctl of the image says, with the names of an API server."""
+        """Runs the image's etcdctl with the pod's certificates, and returns its output."""
         names = ["--cacert=%s/ca.crt" % PKI, "--cert=%s/server.crt" % PKI, "--key=%s/server.key" % PKI]
         return self.container.run("etcdctl", "--endpoints=https://%s:2379" % self.host, *names, *words)
 
@@ -175,7 +172,7 @@ def static_pod(stage):
     image = Image(os.path.join(folder, "oci"))
     ordinary, kubeadms = sorted(image.tags, key=lambda tag: "covey" in tag)
 
-    # As kubeadm has it: root, and what etcd wrote.
+    # As under kubeadm: the container runs as root, on data that etcd wrote.
     container = Container(image, kubeadms, os.path.join(c.directory, "root"))
     place = Loopback()
     pod = Pod(container, Certificates(os.path.join(c.directory, "pki")), place.host(1), place.host(2))
@@ -198,7 +195,7 @@ def static_pod(stage):
     held = pod.ask("endpoint", "hashkv")
     pod.end()
 
-    # And back, as a container that runs before etcd's.
+    # Convert the data back, as an init container before etcd would.
     for _ in range(2):
         container.run("etcdutl", "export", DATA, "--in-place")
     pod.start_etcd(etcd)
@@ -207,7 +204,7 @@ def static_pod(stage):
     expect("by covey" in pod.ask("get", "/registry/b"), "what was written since")
     pod.end()
 
-    # By itself: nobody in particular, on a volume that is its own.
+    # The ordinary image runs as an unprivileged user on its own volume.
     plain = Container(image, ordinary, os.path.join(c.directory, "plain"))
     expect(plain.user == ["65532", "65532"], "it runs as %s" % plain.user)
     url = "http://%s:2379" % place.host(3)

@@ -1,9 +1,6 @@
 #!/usr/bin/env python3
-"""Damages the stores of members whose records have no checksums yet: those of directories that an older release has made. The
-compact-hash check must name the damaged member, and writes must stop as specified. With checksums: rot.py.
-
-    corruption.py [--seed S] [NAME...]
-"""
+"""Corrupts stores in the older format without record checksums. The compact-hash check must identify the corrupt member, and the
+CORRUPT alarm must stop writes. For stores with checksums, see test_bit_rot.py."""
 
 import os
 
@@ -18,7 +15,7 @@ ALIKE, PARTLY = "successfully checked hash on whole cluster", "successfully chec
 
 
 def older(stage, *values, **options):
-    """A cluster whose members began with a release that wrote no checksums."""
+    """Starts a cluster whose data directories have the format without checksums."""
     c = stage.unstarted(*values, **options)
     for node in c:
         if node.kind == "covey":
@@ -29,7 +26,7 @@ def older(stage, *values, **options):
 
 
 def damage(node, old, new):
-    """Bytes turned over on the disk, of a member that is stopped."""
+    """Replaces bytes in the store files of a stopped member."""
     expect(len(old) == len(new), "the same length")
     folder, found = os.path.join(node.data, "member", "store"), 0
     for name in os.listdir(folder):
@@ -44,7 +41,7 @@ def damage(node, old, new):
 
 
 def damaged(c, victims):
-    """Each of them comes back with another value of k7, all have it from before."""
+    """Restarts each victim with a different corrupt value of the key k7."""
     for number, node in enumerate(victims):
         expect(node.stop() in (0, -15), "%s stops" % node.name)
         damage(node, b"the value 07", b"the vxlue 0%d" % number)
@@ -62,7 +59,7 @@ def filled(c):
 
 
 def compact(c):
-    """Below what is newest; its answer may get lost with a leader."""
+    """Compacts up to the revision before the latest. Retries, because a leader change can lose the response."""
     revision = until("a revision", lambda: c.leader().call("KV/Range", key=b"k").header.revision) - 1
 
     def ask():
@@ -76,7 +73,7 @@ def compact(c):
 
 
 def said(node, text, revision):
-    """In the node's log, about this revision."""
+    """Returns whether the node's log has a line with `text` about this revision."""
     return any(text in line and '"revision":"%d"' % revision in line for line in node.log().split("\n"))
 
 
@@ -85,7 +82,7 @@ def alarms(node):
 
 
 def restricted(c):
-    """As etcd has it under CORRUPT: nothing is written, reads go on, health says why."""
+    """Expects etcd's behavior under the CORRUPT alarm: writes fail, reads succeed, and /health names the alarm."""
     for node in c:
         for method, fields in (
                 ("KV/Put", {"key": b"k", "value": b"v"}), ("KV/DeleteRange", {"key": b"k1"}), ("Lease/LeaseGrant", {"TTL": 100}),
@@ -105,7 +102,7 @@ def healthy_members_agree(stage):
         c[2].put("more", "1")
         c[3].call("KV/DeleteRange", key=b"k1")
         c[3].put("k1", "the value 01")
-    # The answer for a compacted revision is the hash that was taken then, on every member, also after later compactions.
+    # For a compacted revision, every member returns the hash recorded during that compaction, also after later compactions.
     hashes = {n.hash(revision) for n in c}
     expect(len(hashes) == 1, "hashes of the compaction: %s" % hashes)
     later = compact(c)
@@ -113,7 +110,7 @@ def healthy_members_agree(stage):
     expect({n.hash(revision) for n in c} == hashes, "they are remembered")
     expect(all(alarms(n) == [] for n in c), "no alarm")
     expect(not any("Detected compaction hash mismatch" in n.log() for n in c), "no mismatch")
-    # A member that is away is passed over, and compared when it has caught up.
+    # A member that is down is skipped, and is compared once it has caught up.
     one = c.followers()[0]
     one.kill()
     until("a change", lambda: c.leader().put("while", "one is away", seconds=3))
@@ -135,7 +132,7 @@ def corrupt_follower(stage):
     until("the alarm names %s" % victim.name, lambda: alarms(c[1]) == [(member, CORRUPT)])
     restricted(c)
     expect("Detected compaction hash mismatch" in c.leader().log(), "the leader's log says why")
-    # The way out: the damaged member goes, and what made the leader suspicious with it.
+    # Recovery: remove the corrupt member, disarm the alarm, and add a replacement.
     via = next(n for n in c if n is not victim)
     until("it may be removed", lambda: removed(via, member), 30, 0.2)
     victim.ended(30)
@@ -169,7 +166,7 @@ def nobody_knows_who(stage):
 
 
 def real_members_are_passed_over(stage):
-    """Release 3.5.1 is older than the check: it says that the revision is compacted, and its word does not count."""
+    """etcd 3.5.1 predates the check. It responds that the revision is compacted, so it has no vote."""
     c = older(stage, kind=["covey", "covey", "etcd35"], flags=FLAGS)
     filled(c)
     c.lead(c[1])
@@ -180,7 +177,7 @@ def real_members_are_passed_over(stage):
     c.lead(c[1])
     c[3].put("more", "1")
     compact(c)
-    # Of three, one against one: a majority cannot be known.
+    # The two comparable members disagree, so there is no majority.
     until("the cluster is suspected", lambda: alarms(c[3]) == [(0, CORRUPT)])
     restricted(c)
 

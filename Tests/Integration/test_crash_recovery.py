@@ -1,13 +1,9 @@
-"""Kills a server under load again and again, and checks that no acknowledged write is lost and none is applied twice.
+"""Repeatedly kills a server under load, and checks that no acknowledged write is lost and none is applied twice.
 
-    crash.py --server "COMMAND" --protos DIR [--kills N] [--seed S] [--failpoints LIST]
-
-Writers put increasing numbers into their own keys, and count each put in their own counter with a compare-and-set transaction.
-After each kill the server is started again with its data. Then every acknowledged put must be there (or a later one that was in
-flight), and every counter must equal the acknowledged increments, or one more where an answer was lost. The revision must not go
-back, and HashKV must be the same after one more restart. With --failpoints the server is started with COVEY_FAILPOINTS set to one
-of the comma-separated places, so that it ends itself there. Prints "N passed, N failed", where each survived kill counts as a
-pass.
+Writers put increasing numbers into their own keys, and count each put with a compare-and-set transaction. After each kill the server
+restarts on its data. Every key must then hold the last acknowledged value or a later one that was in flight, and every counter must
+equal the acknowledged increments, or one more if a response was lost. The revision must not decrease, and HashKV must be the same after
+another restart.
 """
 
 import argparse
@@ -135,7 +131,7 @@ class Crash:
         return int(answer.kvs[0].value) if answer.kvs else 0
 
     def check(self):
-        """What is wrong with the store after a restart; empty when nothing is."""
+        """Returns the inconsistencies in the store after a restart."""
         wrong = []
         for number, me in enumerate(self.states):
             put, count = self.value(b"put/%d" % number), self.value(b"count/%d" % number)

@@ -1,9 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that data belongs to one member, and that a member remembers its acknowledgements after an old copy of its data was
-restored.
-
-    ownership.py [--covey COMMAND] [--subject covey|etcd35] [NAME...]
-"""
+"""Checks that a data directory belongs to one member, and that a member detects when its data was rolled back to an old copy."""
 
 import os
 import re
@@ -11,7 +7,7 @@ import shutil
 
 from cluster import expect, scenario_main, until
 
-# Of sysexits.h: systemd does not start such a member again and again.
+# EX_CONFIG of sysexits.h. systemd does not restart a member that exits with it.
 FOREIGN = 78
 SILENT = "member is fenced because it lost acknowledged data"
 SPEAKS = "member has caught up and is no longer fenced"
@@ -46,7 +42,7 @@ def swapped_directories(stage):
 
 
 def renamed_members(stage):
-    """What etcd allows goes on: another name, and another address that is no other member's."""
+    """As in etcd, a member may change its name, or move to an address that no other member uses."""
     c = stage.cluster(3)
     node, id = c[1], c[1].id
     node.stop()
@@ -64,7 +60,7 @@ def read(path):
 
 
 def put_back(node, copy):
-    """As somebody does who restores a backup of files, or a machine that returns to a snapshot."""
+    """Rolls the data directory back, like a file-level restore or a VM snapshot."""
     shutil.rmtree(node.data)
     shutil.copytree(copy, node.data)
 
@@ -78,7 +74,8 @@ def copied(node):
 
 
 def old_copy(stage):
-    """Two of three have what was acknowledged; one of them forgets, the other is away. The third must not win with the first."""
+    """Two of three members have acknowledged writes. One of them is rolled back and the other is down. The rolled-back member must not
+    help to elect the third, which lacks the writes."""
     c = stage.cluster(3, flags={"covey": ["--ack-watermark-file", "promises"]})
     leader = c.leader()
     old, behind = [n for n in c if n is not leader]
@@ -86,7 +83,7 @@ def old_copy(stage):
     c.ready()
     c.lead(leader)
     behind.stop()
-    # So few fit between two heartbeats.
+    # Few enough writes to fit between two heartbeats.
     count = 20
     for number in range(count):
         leader.put("k%d" % number, number)
@@ -101,7 +98,7 @@ def old_copy(stage):
     for number in range(count):
         expect(old.get("k%d" % number) == b"%d" % number, "k%d was acknowledged and is gone" % number)
     until("it takes part again", lambda: SPEAKS in old.log())
-    # Now its vote counts: with the leader gone, the two others go on.
+    # Its vote counts again: the two other members continue without the leader.
     leader.kill()
     until("the others go on", lambda: behind.put("after", "1"))
     leader.start()
@@ -110,12 +107,12 @@ def old_copy(stage):
 
 
 def old_copy_among_real_members(stage):
-    """They do not know the question; their heartbeats name entries that are gone."""
+    """etcd leaders do not support Covey's rollback query, and their heartbeats refer to entries that the member has lost."""
     return old_copy_under_a_leader(stage, kind=["covey", "etcd35", "etcd35"])
 
 
 def old_copy_under_a_leader(stage, kind=None):
-    """The leader counts on entries that are gone. It is told, and sends them again."""
+    """The leader assumes that the member has entries that it has lost. The member reports that, and the leader resends them."""
     c = stage.cluster(3, kind=kind)
     if kind:
         c.lead(c[2])
@@ -137,13 +134,13 @@ def old_copy_under_a_leader(stage, kind=None):
 
 
 def old_copy_of_an_only_voter(stage):
-    """Nobody else has the rest: it says so, and what to type to go on without it."""
+    """No other member has the lost entries. The member exits and logs the command that accepts the loss."""
     c = stage.cluster(1, flags={"covey": ["--ack-watermark-file", "promises"]})
     node = c[1]
     copy = copied(node)
     c.ready()
     node.put("a", "1")
-    # The promise is noted at each heartbeat.
+    # The ack watermark is saved at each heartbeat.
     promises = os.path.join(node.directory, "promises")
     until("what it acknowledged is noted", lambda before=read(promises): read(promises) != before or node.put("a", "2") and False)
     node.kill()
@@ -162,8 +159,8 @@ def old_copy_of_an_only_voter(stage):
 
 
 def rolled_back_majority(stage, flags=(), padding=b""):
-    """Two members return to old copies without their promises, reuse the third one's term and change leader. The third must not
-    append their history to its own, also after it was restarted."""
+    """Two members are rolled back together with their ack watermarks, reuse the third one's term and change leader. The third must not
+    append their history to its own, even after a restart."""
     c = stage.cluster(3, flags={"all": list(flags)})
     c.lead(c[1])
     c[1].put("k", "old")

@@ -1,10 +1,7 @@
-"""Sends the same random operations to two fresh servers and compares every answer.
+"""Sends the same random operations to Covey and to etcd 3.5.1, and compares every response.
 
-    differential.py --a "COMMAND" --b "COMMAND" --protos DIR [--operations N] [--seed S]
-
-Operations: puts, deletions, ranges with every option, transactions (nested, too), leases, compactions, HashKV, users and
-permissions, and watchers that stay open throughout, whose events are compared in order. The seed is printed first and replays the
-run. Prints "N passed, N failed", where passed is the number of equal answers.
+Operations: puts, deletes, ranges with every option, nested transactions, leases, compactions, HashKV, users and permissions. Watchers
+stay open throughout, and their events are compared in order. `--seed` and `--operations` reproduce a run.
 """
 
 import argparse
@@ -26,7 +23,7 @@ MAINTENANCE = "/etcdserverpb.Maintenance/"
 
 
 class EndOfServer(Exception):
-    """One of the servers is no more; there is nothing left to compare."""
+    """One of the servers has exited, so the comparison cannot continue."""
 
 
 class Side:
@@ -39,7 +36,7 @@ class Side:
         self.calls, self.tokens, self.watchers = {}, {}, []
 
     def start(self, method, request, user=None):
-        """Sends a request; `finish` waits for its answer."""
+        """Sends a request; `finish` waits for the response."""
         if method not in self.calls:
             self.calls[method] = self.channel.unary_unary(method)
         metadata = [("token", self.tokens[user])] if user else None
@@ -49,7 +46,7 @@ class Side:
         return self.finish(method, self.start(method, request, user))
 
     def finish(self, method, future):
-        """(status code, message, decoded answer)"""
+        """Returns the status code, the status message and the decoded response."""
         try:
             data = future.result()
         except grpc.RpcError as e:
@@ -72,7 +69,7 @@ class Side:
 
 
 class Watcher:
-    """A watch on a stream of its own; collects events in the order in which they come."""
+    """A watch on its own stream that collects events in order of arrival."""
 
     def __init__(self, side, create):
         self.sending, self.events, self.end = queue.Queue(), [], None
@@ -112,7 +109,7 @@ class Watcher:
                 self.changed.notify_all()
 
     def wait_for_revision(self, revision):
-        """Waits until an event of this revision or later has come; false when it does not."""
+        """Waits for an event of this revision or a later one. Returns False on timeout."""
         def there():
             return self.end or any(e[0] == "event" and e[2] >= revision for e in reversed(self.events[-300:]))
         with self.changed:
@@ -163,7 +160,7 @@ class Comparison:
 
     @staticmethod
     def untied(kvs, request):
-        """Pairs with equal sort keys in the order of their keys; the order of the sort keys themselves stays."""
+        """Orders pairs with equal sort keys by key, and keeps the order of the sort keys."""
         name = [None, "version", "create_revision", "mod_revision", "value"][request.sort_target]
         groups = []
         for kv in kvs:
@@ -186,7 +183,7 @@ class Comparison:
         return self.random.choice(self.keys)
 
     def span(self):
-        """(key, range_end)"""
+        """Returns a random (key, range_end)."""
         kind = self.random.randrange(8)
         if kind < 3:
             return self.key(), b""
@@ -197,7 +194,7 @@ class Comparison:
         if kind == 5:
             return b"dir/", b"dir0"
         ends = [self.key(), self.key()]
-        # What an inverted range needs permission for differs; it selects nothing.
+        # The servers check permissions differently for an inverted range, which selects nothing.
         return tuple(ends if self.nests else sorted(ends))
 
     def value(self):
@@ -215,7 +212,7 @@ class Comparison:
         p.value = self.value()
         p.lease = self.some_lease() if self.nests else 0
         p.prev_kv = self.random.randrange(3) == 0 and (self.nests or not in_txn)
-        # 3.5.1 ends itself when a transaction deletes a key and then puts it with an ignore flag.
+        # etcd 3.5.1 crashes when a transaction deletes a key and then puts it with an ignore flag.
         if in_txn:
             return
         if self.random.randrange(12) == 0:
@@ -236,7 +233,7 @@ class Comparison:
         if not in_txn or self.random.randrange(8) == 0:
             r.revision = self.some_revision()
         r.limit = self.random.choice([0, 0, 0, 1, 2, 5, -1])
-        # Equal sort keys may come in any order: `untied` puts them into one, and nothing may be cut off between them.
+        # Pairs with equal sort keys may come in any order. `break_ties` normalizes that, which only works without a limit.
         r.sort_target = 0 if in_txn else self.random.choice([0, 0, 0, 1, 2, 3, 4])
         if r.sort_target:
             r.limit = 0
@@ -298,8 +295,8 @@ class Comparison:
             self.rare(self.random.randrange(8), user)
             return
         request = self.message(m)
-        # 3.5.1 does not look into nested transactions, nor at a put's lease or its wish for the previous value, when it
-        # checks permissions of transactions; current releases, and ours, do.
+        # When etcd 3.5.1 checks the permissions of a transaction, it ignores nested transactions and the lease and prev_kv of puts.
+        # Current releases and Covey check them.
         self.nests = user in (None, "root")
         fill(request)
         self.both(m, request, user)
@@ -325,7 +322,7 @@ class Comparison:
             if a is not None and b is not None and sorted(a.keys) != sorted(b.keys):
                 self.fail("keys of lease %d: %s and %s" % (request.ID, sorted(a.keys), sorted(b.keys)))
         elif kind == 4 and self.random.randrange(3) == 0 and self.done > self.opened + 300:
-            # A watcher that still replays history would be cancelled on the one side and not on the other.
+            # Not soon after a watch was opened: a watcher that is still catching up might be canceled on one server only.
             request = self.message(KV + "Compact")
             request.revision = self.random.choice([self.revision - self.random.randrange(1, 30), self.compacted, self.revision + 5])
             request.physical = True
@@ -334,7 +331,7 @@ class Comparison:
                 self.compacted = request.revision
         elif kind == 5:
             request = self.message(MAINTENANCE + "HashKV")
-            # Later releases answer at the compacted revision itself, 3.5.1 does not.
+            # Later releases return a hash at the compacted revision itself; 3.5.1 does not.
             request.revision = self.random.choice([0, self.revision, self.random.randint(self.compacted + 1, max(self.compacted + 1, self.revision))])
             self.both(MAINTENANCE + "HashKV", request, user and "root", masks=["hash_revision"])
         elif kind == 6 and user is None:
@@ -359,7 +356,7 @@ class Comparison:
             side.watch(data)
 
     def settle(self):
-        """Writes every key, deletes every key, and waits until each watcher has seen what it must of both."""
+        """Writes and then deletes every key, waits for all watchers to catch up, and compares their events."""
         last = []
         for deletes in (False, True):
             request = self.message(KV + "Txn")
@@ -375,7 +372,7 @@ class Comparison:
             for w, side in ((a, self.sides[0]), (b, self.sides[1])):
                 if not w.wait_for_revision(last[0]):
                     self.fail("watcher %d on %s does not see revision %d; last %s" % (number, side.name, last[0], w.events[-2:]))
-        # Deletes come after the puts in every stream that has them; compare what both have in common and the lengths.
+        # The deletes follow the puts. Wait until both watchers have reached the latest event that either has seen.
         for number, (a, b) in enumerate(zip(self.sides[0].watchers, self.sides[1].watchers)):
             wanted = max([e[2] for e in a.events + b.events if e[0] == "event"] or [0])
             a.wait_for_revision(wanted)
@@ -431,7 +428,7 @@ class Comparison:
         self.both(AUTH + "RoleGrantPermission", request, user)
 
     def change_permission(self):
-        """Which errors come of which permissions depends on their mixture: it changes throughout."""
+        """Grants or revokes a random permission, so that the run covers many combinations."""
         if not self.granted or self.random.randrange(2):
             return self.grant("root")
         request = self.message(AUTH + "RoleRevokePermission")

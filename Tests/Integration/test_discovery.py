@@ -1,10 +1,4 @@
-"""Tests how the members of a new cluster find each other: through another cluster, run by our server or a real one, and through
-the v2 keys API of real servers. The members are ours alone, or ours and real ones.
-
-    discovery.py --server "PATH server" --real FOLDER [--real34 PATH] [--protos FOLDER]
-
-Prints "N checks hold"; the first failed check ends the script.
-"""
+"""Tests v3 discovery: the members of a new cluster find each other through a registry, which is a Covey or an etcd cluster."""
 
 import argparse
 import base64
@@ -112,14 +106,14 @@ def together(server, registry_command, folder):
     flags = ["--discovery-token", "three"] + where
     first = Server(server, folder, "a", *flags)
     first.wait_line("waiting for more")
-    # Killed while it waits, it comes back to the same place.
+    # A member that is killed while waiting reuses its registration after a restart.
     first.process.kill()
     first.process.wait()
     Server.running.remove(first)
     open(first.log, "w").close()
     first.start(server, folder, flags)
     first.wait_line("waiting for more")
-    # And it can be stopped while it waits.
+    # A waiting member also handles SIGTERM.
     check("registered self" not in first.text, "a member that comes back is written down already", first.text)
     first.process.send_signal(signal.SIGTERM)
     check(first.process.wait(30) in (0, -signal.SIGTERM), "a waiting server can be stopped", first.text)
@@ -138,7 +132,7 @@ def together(server, registry_command, folder):
     check("discovery: cluster is full" in fourth.text, "because the cluster is full", fourth.text)
     fourth.stop()
 
-    # A member that has data needs no registry any more.
+    # A member that has data no longer needs the registry.
     registry.stop()
     others[0].stop()
     others[0].start(server, folder, flags)

@@ -1,4 +1,4 @@
-"""Members whose disks are slow, or have lost data that the kernel still has in memory."""
+"""Tests members whose disks are slow, or have lost writes that are still in the page cache."""
 
 import os
 import re
@@ -8,7 +8,7 @@ from cluster import Writer, expect, scenario_main, until
 
 
 def snapshots_while_writes_go_on(stage):
-    """The store's disk never catches up with a writer that never pauses."""
+    """Snapshots are taken even if store commits never catch up with a continuous writer."""
     c = stage.cluster(1, flags={"covey": ["--snapshot-count", "50"]})
     node = c[1]
     node.stop()
@@ -26,7 +26,7 @@ def snapshots_while_writes_go_on(stage):
     writer.stop()
     expect(not writer.failed, "no write failed: %s" % writer.failed[:3])
     made = indexes()
-    # A file is true of a store that was there: the member starts from it, and has what was acknowledged.
+    # Each snapshot file describes a committed store: the member restarts from it with all acknowledged writes.
     node.kill()
     node.start(failpoints=None)
     c.ready()
@@ -36,8 +36,8 @@ def snapshots_while_writes_go_on(stage):
 
 
 class LosingDisk:
-    """A file system in an image. What its files had at one moment can be put back beneath it: the kernel does not notice, and
-    goes on showing what it has in memory."""
+    """A file system in a loop-mounted image. Its blocks can be reverted in the image, while the page cache keeps serving the newer
+    contents."""
     BLOCK = 4096
 
     def __init__(self, folder):
@@ -59,7 +59,7 @@ class LosingDisk:
         self.run("umount", self.path)
 
     def blocks(self, files):
-        """Where the files lie in the image."""
+        """Returns the numbers of the image's blocks that hold the files."""
         found = set()
         for file in files:
             for line in self.run("filefrag", "-e", "-b%d" % self.BLOCK, file).split("\n"):
@@ -74,7 +74,7 @@ class LosingDisk:
             return {block: os.pread(image.fileno(), self.BLOCK, block * self.BLOCK) for block in self.blocks(files)}
 
     def lose(self, files, before):
-        """Everything written since `before` was read; how many blocks that is."""
+        """Reverts all blocks written since `before` was read, and returns their number."""
         lost = 0
         for block, now in self.read(files).items():
             was = before.get(block, bytes(self.BLOCK))
@@ -86,8 +86,8 @@ class LosingDisk:
 
 
 def writes_lost_by_the_disk(stage):
-    """A disk that failed for a while: the kernel shows what never got there. A member that starts on that is lost with the next
-    power cut; one that asks the disk is not."""
+    """After a disk failure, the page cache can hold data that never reached the disk. A member that starts from the cache would be
+    corrupt after the next power failure, so it must read from the disk."""
     c = stage.cluster(1, flags={"covey": ["--wal-direct-io=false"]})
     node = c[1]
     node.stop()
@@ -103,8 +103,8 @@ def writes_lost_by_the_disk(stage):
         def put(count):
             for number in range(count):
                 revision = node.put("k%d" % c.random.randrange(200), c.random.randbytes(c.random.randrange(10, 3000))).header.revision
-            # A snapshot is of what the store has, so a member writes everything to it first. Nothing may be written while the
-            # disk is read, or what is put back is no state that ever was.
+            # A snapshot makes the member flush its store. No write may happen while the image is read, or the saved blocks would not be a
+            # consistent state.
             for _ in node.stream("Maintenance/Snapshot", iter([node.type("Maintenance/Snapshot")()])):
                 pass
             return revision

@@ -1,10 +1,5 @@
-"""Checks what etcd's own end-to-end tests check, with the covey program called by etcd's names: tools on a terminal, texts in
-logs, ports, certificates, metrics.
-
-    expectations.py --covey PATH [--only WORD]
-
-Prints "N expectations met". The first one that is not met ends the script, which then shows what was there instead.
-"""
+"""Checks what etcd's end-to-end tests check, with the covey binary called by etcd's names: tools on a terminal, log messages, ports,
+certificates and metrics."""
 
 import argparse
 import json
@@ -25,7 +20,7 @@ check = Checks()
 
 
 class Terminal:
-    """A program whose input and output are a terminal."""
+    """A process that runs on a pseudo-terminal."""
 
     running = []
 
@@ -50,7 +45,7 @@ class Terminal:
         return data
 
     def expect(self, *texts, seconds=30):
-        """Waits for texts that follow each other."""
+        """Waits for the texts to appear in this order."""
         end = time.time() + seconds
         for text in texts:
             wanted = text.encode()
@@ -89,7 +84,7 @@ class Terminal:
 
 
 class Place:
-    """Links under etcd's names, and a folder for everything that is made."""
+    """A directory with links named etcd, etcdctl and etcdutl to the covey binary, and with the files of one test."""
 
     def __init__(self, covey):
         self.folder = tempfile.TemporaryDirectory(prefix="covey-expect-")
@@ -101,7 +96,7 @@ class Place:
         return tempfile.mkdtemp(dir=self.path)
 
     def certificates(self):
-        """An authority, and certificates for this machine by common name."""
+        """Creates a CA and certificates for localhost with several common names. Returns their directory."""
         c = self.path + "/certs/"
         if os.path.exists(c):
             return c
@@ -173,7 +168,7 @@ class Member:
 
 
 def terminal(place):
-    """Tools that ask questions; those who answer may be quicker than the question."""
+    """Interactive commands work, also when the input arrives before the prompt."""
     m = Member(place)
     m.say("put", "a", "b", expect="OK\r\n")
     m.say("--dial-timeout=0s", "put", "a", "b", expect="OK")
@@ -196,7 +191,7 @@ def terminal(place):
             txn.type(line + "\r")
     txn.expect("SUCCESS", "a", "b")
     txn.wait()
-    # Credentials that nobody asks for are reported as etcd's client does.
+    # Credentials sent while authentication is off cause the same warning as in etcd's client.
     m.say("--user=root:root", "get", "a", expect="retrying of unary invoker failed")
     m.say("user", "grant-role", "root", "root", expect="Role root is granted to user root")
     m.say("auth", "enable", expect="Authentication Enabled")
@@ -232,7 +227,7 @@ def ports(place):
 
 def certificates(place):
     m = Member(place, *place.server_tls(), *place.server_tls("peer-"), scheme="https", peer="https")
-    # To name a CA is to ask for certificates; who has none is refused, and the log says so.
+    # Setting a trusted CA makes client certificates mandatory. A client without one is rejected, and the rejection is logged.
     m.curl("/version", "-k")
     m.log.expect("rejected connection on client endpoint", "tls: client didn't provide a certificate")
     m.curl("/members", "-k", url=m.peer_url)
@@ -255,8 +250,8 @@ def certificates(place):
         Member(place, *place.server_tls("peer-", file), "--peer-client-cert-auth", "--peer-cert-allowed-cn=" + name, peer="https",
                cluster=cluster, name="m%d" % i, ports=pairs[i], ready=False)
         for i, (file, name) in enumerate(names)]
-    # Names are asked of who dials and of who is dialled.
-    # Which of the two comes first is a matter of who starts first.
+    # The allowed common name is checked on incoming and outgoing connections. The order of the two errors depends on which member starts
+    # first.
     for text in ("remote error: tls: bad certificate", "client certificate authentication failed"):
         members[2].log.at = 0
         members[2].log.expect(text)
@@ -339,7 +334,7 @@ def metrics(place):
                  "etcd_network_client_grpc_sent_bytes_total", "etcd_disk_backend_commit_duration_seconds_count"):
         check(m.metric(name) > 0, name + " counts")
     watch.stop(signal.SIGINT)
-    # A full store: what was compacted is given back, and there is room again.
+    # Fill the store. Compaction and defragmentation must then free space.
     full = ""
     for _ in range(40):
         tool = m.ctl("put", "big", "b" * 4096)
@@ -348,7 +343,7 @@ def metrics(place):
         if "OK" not in full:
             break
     check("etcdserver: mvcc: database space exceeded" in full, "the quota holds", full)
-    # Only who writes raises the alarm: disarmed before there is room it stays so until then.
+    # Only a write raises the alarm: if it is disarmed while the store is still full, it stays off until the next write.
     m.say("alarm", "disarm", expect="alarm:NOSPACE")
     check(m.say("alarm", "list") == "", "no alarm without a write")
     m.say("lease", "list")

@@ -1,8 +1,6 @@
 #!/usr/bin/env python3
-"""Converts etcd's data to ours in place and back: in a living cluster, with a single member, and killed at any point on the way.
-
-    takeover.py [--seed S] [--etcd36 PROGRAM] [--etcd37 PROGRAM] [NAME...]
-"""
+"""Converts etcd's data directory to Covey's format in place, and back: in a running cluster, on a single member, and with crashes at
+every step."""
 
 import hashlib
 import os
@@ -14,7 +12,7 @@ from cluster import Writer, expect, scenario_main, until
 
 FLAG = "--import-etcd-data"
 SOON = {kind: ["--snapshot-count", "100"] for kind in ("covey", "etcd34", "etcd35", "etcd36", "etcd37")}
-# Of sysexits.h, and of Failpoint.swift.
+# EX_CONFIG of sysexits.h, and the exit status of Failpoint.swift.
 HOPELESS, AT_FAILPOINT = 78, 86
 
 
@@ -25,19 +23,19 @@ def util(node, *words):
 
 
 def becomes(node, kind, flags=()):
-    """The same member, on the same data, as another program."""
+    """Restarts the member as another implementation, converting its data in place."""
     node.stop()
     if kind != "covey":
         util(node, "export", node.data, "--in-place", *([] if not flags else ["--source-wal-dir", flags[1]]))
     node.kind = kind
     node.start("existing", flags=([FLAG] if kind == "covey" else []) + list(flags))
     until("%s is healthy as %s" % (node.name, kind), lambda: node.http("/health")[0] == 200)
-    # A channel that a writer has tried in between waits before it connects again.
+    # A channel that a writer used while the member was down is still in its reconnect backoff.
     until("%s takes calls" % node.name, node.takes_calls)
 
 
 def fingerprint(folder):
-    """Names and contents of everything below."""
+    """Returns a hash of the names and contents of all files in the tree."""
     found = hashlib.sha256()
     for root, folders, names in os.walk(folder):
         folders.sort()
@@ -49,7 +47,7 @@ def fingerprint(folder):
 
 
 def walk(stage, kind, together):
-    """Members change programs one after the other under a writer, until `together` are ours, and change back."""
+    """Converts `together` members to Covey one by one while a client writes, and then converts them back."""
     c = stage.cluster(kind=[kind] * 3, flags=SOON)
     writer = Writer(lambda: c.running)
     until("writes flow", lambda: len(writer.acknowledged) > 150)
@@ -70,7 +68,7 @@ def walk(stage, kind, together):
     failed = {number for number, _, _ in writer.failed}
     for place, number in newest.items():
         value = int(c[1].get("w/%d" % place))
-        # Whose write was not acknowledged may still have written.
+        # An unacknowledged write may still have been applied.
         expect(value == number or value in failed, "w/%d is %d, and %d was acknowledged" % (place, value, number))
     kept = sorted(name for name in os.listdir(changing[0].data) if name != "member")
     expect(kept == ["member.covey", "member.etcd"], "what is kept of %s: %s" % (changing[0].name, kept))
@@ -82,7 +80,7 @@ def walks_35(stage):
 
 
 def walks_34(stage):
-    """Were all three ours at a time, the cluster would rise to 3.5, and nobody of 3.4 could come back."""
+    """Converts only two members: a cluster of three Covey members would upgrade to 3.5, and etcd 3.4 could not rejoin."""
     return walk(stage, "etcd34", 2)
 
 
@@ -103,7 +101,7 @@ def fill(node, count=300):
 
 
 def log_elsewhere(stage):
-    """With its log on another disk: that folder stays, and changes hands as well."""
+    """A separate --wal-dir stays in place and is converted too."""
     c = stage.unstarted(1, kind="etcd35", flags=SOON)
     node = c[1]
     wal = ["--wal-dir", os.path.join(node.directory, "log-disk")]
@@ -142,7 +140,8 @@ def never_unasked(stage):
 
 
 def killed(stage):
-    """Ended at each step, and anywhere. What is left is whole: etcd starts from it until it has changed hands, ours from then on."""
+    """The conversion crashes at each step and at random times. The data stays usable: by etcd before the commit point, by Covey after
+    it."""
     c = stage.cluster(1, kind="etcd35", flags=SOON)
     node = c[1]
     fill(node)
@@ -166,7 +165,7 @@ def killed(stage):
         again()
         node.start(flags=[FLAG], failpoints=place + "=exit")
         expect(node.ended() == AT_FAILPOINT, "it ends at " + place)
-        # Whose it is now needs no flag.
+        # The implementation that now owns the data starts without a flag.
         serves("after " + place, "covey" if has_changed else "etcd35")
         serves("taken over after " + place, flags=[FLAG])
         expect(sorted(os.listdir(node.data)) == ["member", "member.etcd"], "left after %s: %s" % (place, os.listdir(node.data)))
@@ -181,7 +180,7 @@ def killed(stage):
         node.kill()
         changed += os.path.exists(os.path.join(node.data, "member", "covey.json"))
         serves("after a kill", flags=[FLAG])
-    # The way back, cut off at the same steps.
+    # Crash the conversion back to etcd at the same steps.
     for place in ("snapshot.kept", "snapshot.marked", "snapshot.swap"):
         words = [node.cluster.programs.covey, "util", "export", node.data, "--in-place"]
         again()

@@ -1,8 +1,6 @@
-"""Reproduces defects that etcd has fixed, to show that Covey does not have them. docs/spec/etcd-history.md is the index.
+"""Reproduces bugs that etcd has fixed, to show that Covey does not have them. docs/spec/etcd-history.md is the index.
 
-    regressions.py [--covey "PATH server"] [--jobs N] [SCENARIO...]
-
-With `--subject etcd35` the scenarios run against etcd 3.5.1, where those for later fixes must fail.
+With `--subject=etcd35` the tests run against etcd 3.5.1, where those for later fixes must fail.
 """
 
 import base64
@@ -118,7 +116,7 @@ def field(number, value):
 
 
 def tool(stage, name, *arguments, stdin="", environment=None):
-    """Runs `ctl` or `util` of the kind under test."""
+    """Runs etcdctl ("ctl") or etcdutl ("util") of the implementation under test."""
     programs = stage.programs
     command = [programs.covey, name] if programs.subject == "covey" else [
         os.path.join(programs.tools35, {"ctl": "etcdctl", "util": "etcdutl"}[name])]
@@ -387,8 +385,8 @@ def a_full_store_serves_what_needs_no_space(stage):
 
 
 def ranges_decide_about_transactions_at_3_7(stage):
-    """etcd 18667 (21432). A member of 3.7 proposes a transaction unchecked; every member then refuses it if one of its ranges
-    cannot be read. This scenario proposes as such a member does."""
+    """etcd 18667 (21432). A 3.7 member proposes a transaction without checking it; every member then rejects it if one of its ranges
+    cannot be read. This test sends such proposals."""
     c = stage.cluster(2, flags={"covey": QUICK + ["--api-level", "3.7"]})
     leader, follower = c.leader(), c.followers()[0]
     until("the cluster is at 3.7", lambda: all('"etcdcluster":"3.7.0"' in n.http("/version")[1] for n in c))
@@ -592,7 +590,7 @@ def a_follower_forwards_a_promotion_with_its_token(stage):
 
 
 def only_the_leader_reports_the_time_left_of_a_lease(stage):
-    """etcd 17704: a member that no longer leads does not know the time left, and must not answer a forwarded request."""
+    """etcd 17704: a member that is not the leader does not know the remaining TTL, and must reject a forwarded request."""
     c = start(stage, 2)
     leader, follower = c.leader(), c.followers()[0]
     lease = follower.call("Lease/LeaseGrant", TTL=600).ID

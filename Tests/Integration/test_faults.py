@@ -1,13 +1,9 @@
 #!/usr/bin/env python3
-"""Kills and pauses members and destroys their disks while clients work, and checks that every history is linearizable.
+"""Kills and pauses members and injects disk faults under load, and checks that every history is linearizable.
 
-    faults.py [--seconds N] [--seed S] [--members 3|5] [--tls yes|no] [--quota MEGABYTES] [NAME...]
-
-A cluster has three or five members, with TLS and client certificates on both ports or without. It may have a quota that is
-exceeded now and then; faults then continue during the alarm. What the command line leaves open changes from one part of a run to
-the next, and the seed decides where it begins. Each client works on a few registers through any member: writes of unique values,
-linearizable reads, and compare-and-set transactions. An operation without an answer may have happened at any later time. The seed
-determines which fault happens when; the timing of threads and the network is not replayed.
+Clusters have three or five members, with or without mutual TLS, and with or without a quota that is exceeded while faults continue.
+Whatever `--members`, `--tls` and `--quota` leave open varies during the run. The seed determines the first configuration and the
+sequence of faults; the timing of threads and the network is not reproducible.
 """
 
 import itertools
@@ -22,14 +18,14 @@ import checker
 from cluster import Failure, Node, Violation, expect, scenario_main, until, words
 
 CLIENTS, KEYS = 8, 4
-# The server says that the request was never proposed, or the connection was never made.
+# Errors which prove that the request was never sent or never proposed.
 NEVER_HAPPENED = (
     "failed to connect", "Connection refused", "etcdserver: no leader", "etcdserver: too many requests",
     "etcdserver: mvcc: database space exceeded")
 
 
 class Client(threading.Thread):
-    """One operation after another on random registers and members; remembers when each began and ended."""
+    """Runs one operation after another on random registers and members, and records when each began and ended."""
 
     def __init__(self, cluster, number, seed, values, registers):
         super().__init__(daemon=True)
@@ -40,7 +36,7 @@ class Client(threading.Thread):
     def run(self):
         while not self.stopped:
             nodes = list(self.cluster)
-            # Mostly its own member, now and then another, paused or dead ones included: clients do not know.
+            # Prefer one member, but sometimes use any other, even a paused or dead one, as a real client would.
             node = nodes[self.number % len(nodes)] if self.random.random() < 0.6 else self.random.choice(nodes)
             self.once(node, self.random.choice(self.registers))
 
@@ -66,7 +62,7 @@ class Client(threading.Thread):
                 time.sleep(0.01)
                 return
         except ValueError:
-            return  # The channel was closed before: the member has been replaced.
+            return  # The channel was already closed because the member has been replaced.
         if end is not None:
             self.seen[key] = result if kind == "read" else argument if kind == "write" else argument[1] if result else self.seen.get(key)
         self.history.append((key, (began, end, kind, argument, result)))
@@ -85,8 +81,7 @@ class Client(threading.Thread):
 
 
 class Load:
-    """The clients, and the judgement over what they saw. Registers are never used again: what an earlier load left under
-    way must not appear in them."""
+    """A set of clients and their history. Each load uses new registers, so that pending operations of an earlier load cannot affect it."""
     count = itertools.count(1)
 
     def __init__(self, cluster, seed):
@@ -109,7 +104,7 @@ class Load:
             client.join(15)
 
     def judge(self):
-        """Number of operations checked; a Failure names the first register whose history cannot be."""
+        """Returns the number of operations checked. Raises a Violation for the first register whose history is not linearizable."""
         known = 0
         for key in sorted({k for c in self.clients for k, _ in c.history}):
             history = [o for c in self.clients for k, o in c.history if k == key]
@@ -135,12 +130,12 @@ class Load:
 
 
 def write_gap(c, break_leader):
-    """How long no client heard of a success, from the moment the leader goes; only measured, never demanded."""
+    """Measures the time from the leader's failure to the next successful write. The time is reported, not asserted."""
     leader = c.leader()
     broken = time.monotonic()
     break_leader(leader)
     others = [n for n in c if n is not leader and n.running and not n.paused]
-    # What a member passes on to a leader that is gone is lost, and its client waits for nothing: so a new put every while.
+    # A proposal forwarded to a dead leader is lost and its client waits until the timeout, so keep sending new puts.
     method = "/etcdserverpb.KV/Put"
     request, answer = c.programs.methods[method]
     calls = [n.open().unary_unary(method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
@@ -159,7 +154,7 @@ def write_gap(c, break_leader):
 
 
 def recovered(c, load):
-    """After each fault all members are back and the clients are served: with reads at least, while the alarm is raised."""
+    """Brings all members back after a fault and waits until clients are served. Under the NOSPACE alarm, reads are enough."""
     for node in c:
         if node.paused:
             node.resume()
@@ -172,7 +167,7 @@ def recovered(c, load):
 
 KINDS = ("kill leader", "kill leader", "kill follower", "pause leader", "pause follower", "kill all", "pause then kill",
          "stop leader", "kill two", "full disk", "full disk", "slow disk")
-# The write gap cannot be measured while nobody may write.
+# Faults that do not measure the write gap, because the alarm blocks all writes.
 UNDER_ALARM = ("kill follower", "pause follower", "kill all", "pause then kill", "kill two", "full disk", "slow disk")
 
 
@@ -200,7 +195,7 @@ def fault(c, load, rng, gaps, kinds=KINDS):
         one.resume()
         other.start()
     elif kind == "full disk":
-        # Wherever it meets the full disk a member ends itself, having acknowledged nothing that it did not write.
+        # A member that hits the disk error exits, and has acknowledged nothing that it did not write.
         node = rng.choice(list(c))
         node.kill()
         node.start(failpoints=rng.choice((
@@ -235,7 +230,7 @@ ALARM, NOSPACE, FILL = "Maintenance/Alarm", 1, b"fill/"
 
 
 def alarm_under_faults(c, load, rng, shape):
-    """The store is filled until nobody may write; what fails meanwhile must not bring writes back, nor lose the way out."""
+    """Fills the store until NOSPACE is raised, then injects faults. Writes must stay blocked, and recovery from the alarm must work."""
     piece = bytes(shape.quota << 14)  # A sixty-fourth of the quota.
 
     def full():
@@ -275,21 +270,21 @@ def alarm_under_faults(c, load, rng, shape):
 
 
 def compacted(c):
-    """Up to now, and what was removed is gone."""
+    """Compacts physically up to the current revision."""
     def compact():
         leader = c.leader()
         revision = leader.call("KV/Range", key=b"none").header.revision
         try:
             leader.call("KV/Compact", revision=revision, physical=True)
         except grpc.RpcError as error:
-            # The answer to an attempt before may have been lost.
+            # The response to an earlier attempt may have been lost.
             return "has been compacted" in words(error)
         return True
     until("the store is compacted", compact, 30, 0.1)
 
 
 class Shape:
-    """What kind of cluster a stretch of the run has."""
+    """The size, TLS setting and quota of the cluster in one part of a run."""
 
     def __init__(self, members, tls, quota):
         self.members, self.tls, self.quota = members, tls, quota
@@ -303,7 +298,7 @@ class Shape:
 
 
 def shapes(stage, first=0):
-    """One after the other, without end. Every second one has TLS; eight in a row are all there are."""
+    """Yields configurations endlessly. Every second one has TLS; any eight in a row cover all combinations."""
     given = stage.programs
     for turn in itertools.count(stage.seed + first):
         members = given.members or (5 if turn // 2 % 2 else 3)
@@ -312,21 +307,21 @@ def shapes(stage, first=0):
         yield Shape(members, tls, quota)
 
 
-# Some members have one loop and others more, so that both ways of reading are judged in every run.
+# Members have different numbers of I/O threads, so that every run checks both read paths.
 FLAGS = {
     "covey": ["--snapshot-count", "500", "--snapshot-catchup-entries", "100"],
     ("covey", 1): ["--io-threads", "2"], ("covey", 3): ["--io-threads", "3"]}
-# Megabytes: as little as the clients' own history leaves room in.
+# In megabytes: just enough for the history that the clients write.
 QUOTA = 16
-# Rounds with one cluster before the next shape's turn, in a long run; a short one changes with each.
+# The number of rounds per configuration in a long run. A short run changes the configuration after each round.
 ROUNDS = 4
 
 
 def faults_under_load(stage):
-    """Rounds of half a minute, each with a history of its own: the longer a history the dearer its judgement."""
+    """Runs rounds of at most 30 s, each with its own history, because the cost of the check grows with the history's length."""
     seconds = stage.programs.seconds or 45
     until_when = time.monotonic() + seconds
-    # A short run is cut in two, so that it sees two shapes.
+    # A short run has at least two rounds, so that it covers two configurations.
     length = min(30, seconds / 2)
     stretch = ROUNDS if seconds >= 300 else 1
     rounds, unknown, seen, c = 0, 0, [], None
@@ -362,14 +357,14 @@ def faults_under_load(stage):
 
 
 def replacements_under_load(stage):
-    """Members are replaced by new ones, first as learners, five at a time in between, while leaders are killed."""
+    """Replaces members one by one, adding each as a learner first, while leaders are killed."""
     shape = next(shapes(stage, first=1))
     shape.quota = 0
     c = shape.cluster(stage)
     load = Load(c, stage.seed)
     end, replaced, killed, number = time.monotonic() + (stage.programs.seconds or 30), 0, 0, shape.members
     checked = 0
-    # The number is the last byte of an address.
+    # A member's number is the last byte of its address.
     while (time.monotonic() < end or not replaced) and number < 250:
         old = stage.random.choice(list(c))
         dead = stage.random.random() < 0.4
@@ -382,12 +377,12 @@ def replacements_under_load(stage):
         number += 1
         new = c.add(number, learner=True, via=c.leader())
         if stage.random.random() < 0.5:
-            # A leader that goes while a learner catches up.
+            # Kill the leader while the learner catches up.
             leader = c.leader()
             if leader is not new:
                 leader.kill()
                 killed += 1
-                # Of two voters none can lead alone.
+                # With only two voters, the remaining one cannot become leader.
                 if not dead or shape.members > 3:
                     until("another leads", lambda: c.leader() is not leader)
                 leader.start()
@@ -401,7 +396,7 @@ def replacements_under_load(stage):
         replaced += 1
         count = load.operations()
         until("clients are served", lambda: load.operations() > count + 20, 30)
-        # History of a length that can still be judged.
+        # Keep the history short enough to check.
         if load.operations() > 20_000:
             load.stop()
             checked += load.judge()
@@ -416,7 +411,7 @@ def replacements_under_load(stage):
 
 
 def asked(via, method, **fields):
-    """A membership call that may have to be repeated, and may have worked although its answer was lost."""
+    """Returns whether a membership change has succeeded, possibly in an earlier attempt whose response was lost."""
     try:
         via.call(method, **fields)
         return True
@@ -429,7 +424,7 @@ def asked(via, method, **fields):
 
 
 def leader_is_replaced(stage):
-    """How long clients wait for the next leader, by kill and by pause."""
+    """Measures how long writes are unavailable after the leader is killed or paused."""
     c = stage.cluster(3)
     lines = []
     for how, action in (("killed", Node.kill), ("paused", Node.pause)):

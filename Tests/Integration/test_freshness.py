@@ -1,8 +1,5 @@
 #!/usr/bin/env python3
-"""Checks docs/spec/freshness.md: writes at one member, and at once asks another one whose disk is slow.
-
-    freshness.py [--seed S] [NAME...]
-"""
+"""Checks docs/spec/freshness.md: writes through one member, and immediately reads from another one whose disk is slow."""
 
 import itertools
 import os
@@ -60,7 +57,7 @@ def reads_are_current(stage):
 
 def check_members(c, fast, slow):
     def add(node):
-        # The second URL makes the id unique.
+        # The second URL makes the member ID unique.
         urls = ["http://127.0.0.1:1", "http://127.0.0.1:%d" % next(PORTS)]
         return node.call("Cluster/MemberAdd", peerURLs=urls, isLearner=True).member.ID
     learner = until("a learner can be added", lambda: add(fast), every=0.2)
@@ -110,7 +107,7 @@ def leases_are_current(stage):
 
 
 def lease_calls_survive_elections(stage):
-    """Also when the member that forwards a call becomes the leader itself."""
+    """Lease calls succeed during leader changes, also when the forwarding member becomes the leader."""
     c = stage.cluster(3)
     lease = c[1].call("Lease/LeaseGrant", TTL=600).ID
     done, problems = threading.Event(), []
@@ -154,7 +151,7 @@ def large_revocations_are_atomic(stage):
 
 
 def watches_never_go_back(stage):
-    """A client that comes from a member that is ahead starts at a revision that this member does not have yet."""
+    """A client that moves from a member that is ahead watches from a revision that this member does not have yet."""
     node = stage.cluster(1, flags={"covey": ["--watch-progress-notify-interval", "100ms"]})[1]
     start, request, done = node.put("other", "1").header.revision + 3, node.type("Watch/Watch"), threading.Event()
 

@@ -1,12 +1,4 @@
-"""Compares our `grpc-proxy start` with etcd's.
-
-Each runs in front of one of our members and a real one, and the same commands must give the same answers. Then some parts are
-broken on purpose.
-
-    grpcproxy.py --server "PATH server" --real FOLDER --protos FOLDER
-
-Prints "N checks hold"; the first failed check ends the script.
-"""
+"""Compares Covey's `grpc-proxy start` with etcd's, and tests namespaces, TLS and failures of its endpoints."""
 
 import argparse
 import json
@@ -25,7 +17,7 @@ from peers import UNLIMITED, Checks, Server, becomes_true, compile_protos, free_
 
 check = Checks()
 
-# Words of etcdctl; what they print is compared.
+# Arguments of etcdctl commands whose output is compared.
 COMMANDS = [
     ["put", "a", "1"], ["put", "b", "2", "--prev-kv"], ["put", "b", "3", "--prev-kv"], ["get", "a"], ["get", "a", "-w", "fields"],
     ["get", "", "--prefix"], ["get", "a", "--from-key"], ["get", "a", "c"], ["get", "none"], ["get", "", "--prefix", "--keys-only"],
@@ -59,7 +51,7 @@ class Proxy:
             return file.read()
 
     def get(self, path, port=None, tls=None):
-        """`tls`: what to show and to trust, where the proxy speaks TLS."""
+        """Returns status and body. `tls` is the client's SSL context, for a proxy that uses TLS."""
         url = "%s://127.0.0.1:%d%s" % ("https" if tls else "http", port or self.port, path)
         try:
             with urllib.request.urlopen(url, timeout=10, context=tls) as answer:
@@ -74,14 +66,14 @@ class Proxy:
 
 
 def said(ctl, address, words):
-    """What etcdctl prints, without what differs between any two clusters."""
+    """Returns etcdctl's exit status and output, with cluster-specific values masked."""
     given = None
     if not isinstance(words[-1], str) or "\n" in words[-1]:
         words, given = words[:-1], words[-1]
     command = [ctl, "--endpoints", address, "--command-timeout=10s"] + words
     environment = dict(os.environ, ETCDCTL_API="3")
     if words[0] in ENDLESS:
-        # The events that are there already, then it is told to end.
+        # Read the existing events, then kill the watch.
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
         lines = [process.stdout.readline() for _ in range(6)]
         process.kill()
@@ -90,7 +82,7 @@ def said(ctl, address, words):
         return 0, "".join(lines)
     result = subprocess.run(command, input=given, capture_output=True, text=True, timeout=60, env=environment)
     text = result.stdout + result.stderr
-    # etcd's proxy calls every failure of a member UNKNOWN, which shows in the client's log only; ours passes the code on.
+    # etcd's proxy reports every member error as UNKNOWN, and Covey's forwards the code. Only the client's log shows the difference.
     text = "".join(line for line in text.splitlines(True) if not line.startswith('{"level"')).replace(address, "ADDRESS")
     text = re.sub(r'("(ClusterID|MemberID|RaftTerm)" : )[0-9]+', r"\1N", text)
     text = re.sub(r"took = [0-9.]+[mµ]?s", "took = T", text)
@@ -111,14 +103,13 @@ def compared(ours, real, member, other, folder):
     check("etcd_server_has_leader 1" in proxies[0].get("/metrics")[1], "/metrics are a member's")
     check("grpc_server_started_total" in proxies[0].get("/proxy/metrics")[1], "/proxy/metrics are the proxy's")
     check(proxies[0].get("/nothing")[0] == 404, "an unknown page")
-    # An empty range says so whether it is asked of the proxy or of the member.
     for proxy in proxies:
         proxy.stop()
     check("started gRPC proxy" in proxies[0].text and proxies[0].process.returncode == -signal.SIGTERM, "ends by its signal")
 
 
 def crossed(ours, real, member, other, folder):
-    """Ours in front of a real member, a real proxy in front of ours."""
+    """Covey's proxy works in front of an etcd member, and etcd's proxy in front of a Covey member."""
     for command, target in ((ours, other), ([real + "/etcd"], member)):
         proxy = Proxy(command, target.url, folder)
         for words in (["put", "crossed", "1"], ["get", "crossed"], ["del", "crossed"]):
@@ -181,7 +172,7 @@ def namespaces(ours, real, member, folder, methods):
 
 
 def heavy(ours, member, folder, methods):
-    """Large values, many calls at once, and a client that does not read."""
+    """Many concurrent calls, large values, a snapshot, and a call that reaches its deadline."""
     import grpc
     proxy = Proxy(ours, member.url, folder)
     channel = grpc.insecure_channel(proxy.address, UNLIMITED)
@@ -209,7 +200,7 @@ def heavy(ours, member, folder, methods):
 
 
 def lost_members(ours, command, folder, methods):
-    """Reads go on while one of two endpoints is no server any more; nothing is answered when none is."""
+    """Reads succeed while one of two endpoints is down, and fail when both are."""
     import grpc
     member = Server(command, [])
     other = free_ports(1)[0]
@@ -284,7 +275,7 @@ def refused(ours):
 
 
 def followed(ours, member, folder):
-    """The proxy is told of an endpoint where nobody is, and of the member by another name than it gives itself."""
+    """The proxy starts with a dead endpoint and an alias of the member, and switches to the member's advertised URL."""
     known = "127.0.0.1:%d,localhost:%d" % (free_ports(1)[0], member.client)
     proxy = Proxy(ours, known, folder, "--endpoints-auto-sync-interval", "50ms")
     line = '"endpoints":"%s"' % member.url

@@ -1,10 +1,7 @@
-"""Compares what our server and a real one show over plain HTTP after the same load: the families of /metrics with their types,
-labels and buckets, the numbers that must agree, and the headers of every kind of answer.
+"""Compares the HTTP endpoints of Covey and etcd 3.5.1 after the same load: the metric families with their types, labels and buckets,
+the values that must agree, and the headers of every kind of response.
 
-    surface.py --server "PATH server" --real FOLDER [--protos FOLDER]
-
-Each side is a cluster of two, so that the metrics of traffic between members exist. Prints "N comparisons agree". If some differ,
-prints the differences and exits with 1.
+Each side is a cluster of two members, so that peer metrics exist.
 """
 
 import argparse
@@ -20,13 +17,13 @@ import tempfile
 
 from peers import becomes_true, free_ports, launch
 
-# A process that is not Go has no such numbers; what is shown as go_threads is what the kernel counts.
+# Metrics of the Go runtime, which Covey lacks. Its go_threads is the kernel's thread count.
 OF_GO = re.compile(r"go_(?!threads$)")
-# The tree of the second API is not kept.
+# Metrics of the v2 store, which Covey does not keep.
 OF_V2 = re.compile(r"etcd_debugging_store_(reads|writes)_total$")
-# There always, at zero here: a commit of LMDB has no such phases.
+# Present but always zero in Covey: an LMDB commit has no such phases.
 OF_BBOLT = re.compile(r"etcd_debugging_disk_backend_commit_(rebalance|spill)_duration_seconds$")
-# Released after 3.5.1, or between members and there before anything has happened; and what only our members know.
+# Metrics that only Covey has here: those added after etcd 3.5.1, peer metrics that it exports from the start, and its own.
 MORE = re.compile(
     r"(covey_.*"
     r"|etcd_debugging_server_alarms|etcd_disk_wal_write_duration_seconds|etcd_server_feature_enabled|etcd_server_healthcheck"
@@ -43,7 +40,7 @@ MUST_HAVE = """
     etcd_network_peer_sent_failures_total grpc_server_handled_total grpc_server_handling_seconds grpc_server_started_total
     process_resident_memory_bytes
 """.split()
-# What the same load must count alike, to the number.
+# Series that must have exactly the same value after the same load.
 COUNTED_ALIKE = re.compile(
     r"(grpc_server_(started|handled|msg_received|msg_sent)_total\{.*(KV|Lease|Watch|Auth|Cluster|Maintenance)\".*"
     r"|etcd_server_client_requests_total\{.*|etcd_server_apply_duration_seconds_count\{.*version=\"v3\".*"
@@ -52,8 +49,7 @@ COUNTED_ALIKE = re.compile(
     r"|etcd_debugging_mvcc_(keys|total_put_size_in_bytes|db_compaction_keys|watcher|watch_stream|events)(_total)?"
     r"|etcd_mvcc_hash(_rev)?_duration_seconds_count|etcd_disk_backend_(snapshot|defrag)_duration_seconds_count"
     r"|etcd_debugging_auth_revision)$")
-# Batches of a size of their own: a snapshot's pieces, what a watch gathers.
-# And streams that clients left: 3.5.1 takes some of them for a lost leader, a failure that sets off alarms.
+# Exceptions: the number of snapshot chunks differs, and etcd 3.5.1 counts some streams that clients canceled as Unavailable.
 COUNTED_APART = re.compile(r'msg_sent_total\{grpc_method="Snapshot"|handled_total\{grpc_code="(Canceled|Unavailable)"')
 
 differences, agreed = [], 0
@@ -88,7 +84,7 @@ class Side:
     def prepare(self):
         for port in (self.port, self.other):
             self.wait_for(lambda: self.ask("GET", "/health", port=port)[0] == 200, "serves")
-        # Both sides are looked at where they lead, so that what only a leader counts is counted.
+        # Compare both sides on the leader, so that leader-only metrics have values.
         self.move_leader(self.other)
 
     def wait_for(self, condition, what):
@@ -190,7 +186,7 @@ def compare_metrics(ours, real):
         family = family_of(series)
         if OF_GO.match(series.split("{")[0]) or OF_V2.match(family) or OF_V2.match(series.split("{")[0]):
             continue
-        # The second API's requests depend on who published when.
+        # The number of v2 requests depends on when the members published their attributes.
         if 'version="v2"' in series:
             continue
         check(series in our_series, "%s %s is not there" % (series, value))
@@ -203,7 +199,8 @@ def compare_metrics(ours, real):
             check(here > 0, "%s is %s, here 0" % (series, value))
 
 
-# What is asked of both. Not here: what came after 3.5.1 (/livez), the texts of JSON errors, tokens while auth is off.
+# Requests sent to both servers. Not covered: endpoints added after 3.5.1 (/livez), JSON error texts, and tokens while authentication is
+# off.
 ASKED = [
     ("GET", "/health"), ("HEAD", "/health"), ("POST", "/health", "x"), ("GET", "/health", None, {"Connection": "close"}),
     ("GET", "/version"), ("PUT", "/version", "x"), ("GET", "/metrics"), ("POST", "/metrics", ""), ("HEAD", "/metrics"),
@@ -226,7 +223,7 @@ DATE = re.compile(r"(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d [A-Z][a-z][a-z] \d{4} \d
 
 
 def shown(answer):
-    """Status and headers; bodies only where they are words. How long a body is said to be is each side's own matter."""
+    """Returns the comparable parts of a response: the status, the headers except for the body's framing, and fixed-text bodies."""
     status, headers, body = answer
     fields = []
     for name, value in headers:
@@ -247,7 +244,7 @@ def compare_answers(ours, real):
             check(here == there, "%s\n  real %s\n  here %s" % (question, there, here))
 
 
-# Chance, or a state of the moment.
+# Series whose value depends on timing, and may be zero on one side only.
 MAY_BE_ZERO = re.compile(
     r"etcd_(mvcc_db_open_read_transactions|server_slow|server_read_indexes_failed|server_heartbeat_send|server_proposals_"
     r"(failed|pending)|network_(peer_sent_failures|peer_received_failures|disconnected|peer_round_trip)|debugging_mvcc_"

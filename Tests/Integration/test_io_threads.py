@@ -1,10 +1,8 @@
 #!/usr/bin/env python3
-"""Tests the reads that further loops answer without the member's thread (`--io-threads`): they are never older than what was acknowledged,
-and nobody reads there what the member would refuse.
+"""Tests the reads that I/O threads serve without the member's main thread. They are never older than an acknowledged write, and they
+enforce the same permissions.
 
-    loops.py [--seed S] [NAME...]
-
-Each scenario also checks in the metrics that the loops did answer. `faults.py` and `partitions.py` have members with further loops, too.
+The tests check in the metrics that I/O threads did serve reads. test_faults.py and test_partitions.py also use I/O threads.
 """
 
 import concurrent.futures
@@ -112,7 +110,7 @@ def permissions_end_at_once(stage):
 
 
 def json_over_http2(stage):
-    """The gateway's calls are carried by the loops as well, and go at the pace of their client."""
+    """I/O threads also carry calls of the JSON gateway, and respect the client's flow control."""
     node = stage.cluster(1, flags=LOOPS)[1]
     for number in range(60):
         node.put(b"k%02d" % number, bytes(100_000))

@@ -1,7 +1,4 @@
-"""One client must not hurt the others: hang-ups, prefix quotas, the access log, anonymous endpoints, and proxy namespaces.
-
-    isolation.py --covey "PATH server" [SCENARIO...]
-"""
+"""Checks that one client cannot harm others: disconnects, prefix quotas, the access log, anonymous endpoints and proxy namespaces."""
 
 import contextlib
 import glob
@@ -32,7 +29,7 @@ def cpu_ticks(process):
 
 
 def increase(counter):
-    """During half a second. This is a sampling window: a slow machine can only make the result smaller."""
+    """Returns the counter's increase in half a second. This is a sampling window: a slow machine can only make the result smaller."""
     before = counter()
     time.sleep(0.5)
     return counter() - before
@@ -86,7 +83,7 @@ def hang_up_at_the_tcp_proxy(stage):
 
 
 def hang_up_at_the_grpc_proxy(stage):
-    """The same while an HTTP request waits for a member that never responds."""
+    """The client resets its connection while its HTTP request waits for a member that never responds."""
     host = stage.unstarted(1)[1].host
     with socket.create_server((host, CLIENT_PORT)) as member:
         member.settimeout(60)

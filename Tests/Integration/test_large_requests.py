@@ -1,10 +1,9 @@
 #!/usr/bin/env python3
-"""Asks a member for everything that is much work, one thing after the other, and reads from its metrics how it went about it.
+"""Sends every kind of expensive request to a member, and checks in its metrics how the work was scheduled.
 
-    turns.py [--seconds N] [NAME...]            with --seconds, 10,000 keys for each; 100,000 without
-
-Each request must be spread over many loop iterations (`covey_loop_iteration_duration_seconds`), and may add only a few megabytes to
-its memory, however large the answer is. The length of the longest turn is printed, but not demanded: it depends on the machine.
+Each request must be spread over many iterations of the member's event loop, and may add only a few megabytes of memory, however large
+the response is. The longest iteration is printed but not asserted, because it depends on the machine. `--keys` sets the size of the
+store.
 """
 
 import base64
@@ -23,12 +22,12 @@ ALL = dict(key=b"k/", range_end=b"k0")
 ALL_JSON = {name: base64.b64encode(value).decode() for name, value in ALL.items()}
 DESCEND, VERSION, MOD, BY_VALUE = 2, 1, 3, 4
 EXIST = dict(ALL, result=1, target=0, version=0)
-# No turn should read or delete more keys.
+# The most keys that one loop iteration may read or delete.
 KEYS_IN_A_TURN = 10_000
 
 
 class Meter:
-    """Runs requests, and collects a line for each."""
+    """Measures requests, and collects a line of results for each."""
 
     def __init__(self, node, keys):
         self.node, self.keys, self.lines = node, keys, []
@@ -42,8 +41,8 @@ class Meter:
             return int(next(line for line in file if line.startswith("RssAnon:")).split()[1]) / 1024
 
     def __call__(self, what, request, bytes_a_key=0, is_quick=False):
-        """`request` returns how many keys it has seen. `bytes_a_key`: memory that it needs by its nature. `is_quick`: the index alone
-        answers it, or another thread, so that a fast machine may need only a few turns."""
+        """`request` returns the number of keys that it saw. `bytes_per_key` is the memory that the request inherently needs. `is_quick`
+        means that the index or another thread serves it, so that a fast machine may need only a few iterations."""
         before, memory, done = self.buckets(), [self.memory()], threading.Event()
 
         def look():
@@ -61,7 +60,7 @@ class Meter:
         longest = next(bound for bound, within in turns if within == count)
         self.lines.append("%-58s %5d turns, none over %4g ms, %5.1f MiB" % (what, count, longest * 1000, added))
         expect(seen == self.keys, "%s: %d keys of %d" % (what, seen, self.keys))
-        # Reading the metrics takes turns, too.
+        # Reading the metrics takes a few iterations too.
         expect(is_quick or count > 4 + self.keys // KEYS_IN_A_TURN, "%s: in only %d turns" % (what, count))
         expect(added < 24 + bytes_a_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
 
@@ -70,7 +69,7 @@ def fill(node, keys, lease=0):
     for start in range(0, keys, 125):
         puts = [{"request_put": dict(key=b"k/%08d" % i, value=VALUE, lease=lease)} for i in range(start, start + 125)]
         node.call("KV/Txn", success=puts)
-    # When the store has everything, the member has let go of its own copies.
+    # The hash flushes the store, after which the member has released its in-memory copies.
     node.call("Maintenance/Hash", seconds=120)
 
 
@@ -137,7 +136,7 @@ def reads(measure, node, keys):
     measure("snapshot", lambda: keys * (sum(len(m.blob) for m in node.stream("Maintenance/Snapshot", snapshot)) > keys * len(VALUE)), 60)
 
 
-# A deletion is a change like any other: it takes room in the index, and in the batch on its way to the store.
+# Bytes per key: like any change, a deletion needs memory in the index and in the pending store batch.
 DELETION = 400
 
 
@@ -187,7 +186,7 @@ def with_further_loops(stage):
 
 
 def waits_for_disk(node):
-    """How often the member's thread, and the whole process, has waited for a page."""
+    """Returns the major page faults of the member's main thread and of the whole process."""
     counts = []
     for path in ("/proc/{0}/task/{0}/stat", "/proc/{0}/stat"):
         with open(path.format(node.process.pid)) as file:
@@ -206,14 +205,14 @@ def out_of_the_cache(node):
 
 
 def from_the_disk(stage):
-    """As after a restart of the machine, or with a store that is larger than its memory."""
+    """With a cold page cache, as after a reboot or with a store larger than memory, the main thread rarely waits for the disk."""
     keys, node = 50_000, stage.cluster(1, below="/var/tmp")[1]
 
     def key(number):
-        # So long that the index is saved. Otherwise the next start would read the whole store.
+        # Long keys make the index large enough to be saved. Otherwise the next start would read the whole store.
         return b"k/%08d" % number + bytes(200)
     for start in range(0, keys, 125):
-        # Neighbours in an answer are far apart in the store.
+        # Adjacent keys are far apart in the store.
         puts = [{"request_put": dict(key=key(i * 7919 % keys), value=VALUE)} for i in range(start, start + 125)]
         node.call("KV/Txn", success=puts)
     wanted, said = [key(i) for i in range(1000)], []
@@ -231,7 +230,7 @@ def from_the_disk(stage):
         parts = [answer.range_response for answer in node.stream("KV/RangeStream", iter([request]), seconds=120)]
         return [pair.key for part in parts for pair in part.kvs], parts[-1].more, parts[-1].count
 
-    # All keys have the same version, so that order is the one of the keys. But such a stream is one message.
+    # All keys have the same version, so sorting by version keeps the key order. A sorted stream is a single message, though.
     for what, ask in (("page", page), ("JSON", in_json), ("stream", streamed), ("sorted stream", lambda: streamed(sort_target=VERSION))):
         out_of_the_cache(node)
         before = waits_for_disk(node)
@@ -241,7 +240,7 @@ def from_the_disk(stage):
         expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
         said.append((own, "%s %d times of %d" % (what, own, every)))
     told = "the member's thread waited for the disk: " + ", ".join(text for _, text in said)
-    # Two pairs, and the branches above them.
+    # Allow for two pairs and the branch pages above them.
     expect(max(said)[0] <= 20, told)
     return told
 

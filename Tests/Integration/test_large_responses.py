@@ -1,11 +1,8 @@
-"""Checks that large ranges answered in pieces equal a real server's answer, byte for byte.
+"""Checks that large responses, which Covey sends in chunks, equal etcd's byte for byte.
 
-    large.py --server "COMMAND" --real FOLDER --protos DIR [--seed S] [--megabytes N]
-
-Both servers get the same random keys, values, changes and deletions. Each range is requested from both as bytes; only the header,
-which names the member, is removed. Then one range is read frame by frame with a window of a few hundred bytes, while all keys are
-rewritten and compacted. It must still be the answer at its revision. Watchers are told of very many deletions as by a real server.
-Prints "N passed, N failed".
+Both servers get the same random puts and deletes. Responses are compared as bytes, without the header. Watchers must receive a large
+deletion as they do from etcd. Finally one range is read through a small flow-control window while keys are rewritten and compacted; it
+must still reflect its own revision.
 """
 
 import argparse
@@ -44,7 +41,7 @@ class Client:
                 request(**fields), timeout=120)
 
     def body(self, method="Range", **fields):
-        """The answer as bytes, without its header."""
+        """Returns the serialized response without its header."""
         request, _ = self.methods[KV + method]
         return without_header(self.channel.unary_unary(
             KV + method, request_serializer=request.SerializeToString, response_deserializer=bytes)(
@@ -60,7 +57,7 @@ EVERYTHING = {"key": base64.b64encode(b"k/").decode(), "range_end": base64.b64en
 
 
 def gateway(server, path="range", **fields):
-    """An answer through the JSON gateway, without the header."""
+    """Returns a response of the JSON gateway without its header."""
     connection = http.client.HTTPConnection("127.0.0.1", server.client, timeout=60)
     connection.request("POST", "/v3/kv/" + path, json.dumps(fields))
     answer = json.loads(connection.getresponse().read())
@@ -70,13 +67,13 @@ def gateway(server, path="range", **fields):
 
 
 def reads(everything, more):
-    """A transaction of ranges, one of them in a transaction inside."""
+    """Builds a transaction of ranges, some of them nested."""
     ranges = [{"request_range": dict(everything, **one)} for one in more]
     return {"success": [ranges[0], {"request_txn": {"success": ranges[1:]}}, ranges[-1]]}
 
 
 def fill(clients, methods, seed, megabytes):
-    """The same writes to all: one change a revision, so that no order is left to chance."""
+    """Sends the same writes to all servers, one per revision, so that every sort order is deterministic."""
     chance = random.Random(seed)
     written, keys = 0, []
     while written < megabytes << 20:
@@ -98,7 +95,7 @@ def fill(clients, methods, seed, megabytes):
 
 
 def read_slowly(server, methods, step, between, **fields):
-    """A range through windows of `step` bytes; `between` is called after every hundredth of them."""
+    """Reads a range with a flow-control window of `step` bytes, and calls `between` after every 100 frames."""
     request, _ = methods[KV + "Range"]
     with HTTP2(socket.create_connection(("127.0.0.1", server.client), timeout=60), settings={4: step}) as connection:
         stream = connection.open(KV + "Range")
@@ -131,7 +128,7 @@ def read_slowly(server, methods, step, between, **fields):
 
 
 def watched_deletions(client, keys):
-    """Deletes so many keys at once. Returns what watchers of one stream are told: (their events, their number of messages)."""
+    """Deletes `keys` keys in one request. Returns the events and the number of messages of each watcher on one stream."""
     request, response = client.methods["/etcdserverpb.Watch/Watch"]
     for start in range(0, keys, 100):
         puts = [{"request_put": {"key": b"w/%050d" % i, "value": b"%050d" % i}} for i in range(start, start + 100)]
@@ -147,7 +144,7 @@ def watched_deletions(client, keys):
         asked.put(request(create_request=dict(dict(everything, watch_id=number + 1), **kind)))
         next(stream)
     client.call("DeleteRange", **everything)
-    # One who comes while the others are being told, and begins in the past.
+    # This watcher starts at a past revision while the others are still receiving their events.
     asked.put(request(create_request=dict(everything, watch_id=len(kinds) + 1, start_revision=revision + 1)))
     wanted = dict.fromkeys(range(1, len(kinds) + 2), keys)
     wanted[len(kinds)] = 1
@@ -196,7 +193,7 @@ def main():
             ours, theirs = (gateway(server, "txn", **reads(EVERYTHING, more)) for server in servers)
             check(ours == theirs, "the same transaction in JSON", (str(ours)[:300], str(theirs)[:300]))
 
-        # What it lists is read when its own changes have long been made, and others after them.
+        # The ranges in this transaction are streamed after its later writes have been applied, and must not see them.
         some = dict(key=b"k/4", range_end=b"k/c")
         writes = [
             {"request_range": everything}, {"request_put": dict(key=b"k/0", value=b"new")}, {"request_range": everything},

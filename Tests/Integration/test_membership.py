@@ -1,9 +1,7 @@
 #!/usr/bin/env python3
-"""Adds, removes and moves members, destroys their disks, and takes away the quorum.
+"""Adds, removes and moves members, wipes their disks, and takes away the quorum.
 
-    members.py [--covey COMMAND] [--subject covey|etcd35] [NAME...]
-
-With --subject etcd35 the same scenarios run on real members, which proves that they demand only what etcd does.
+With `--subject=etcd35` the same tests run on etcd members, which shows that they expect only what etcd does.
 """
 
 import json
@@ -15,7 +13,7 @@ import grpc
 from cluster import Failure, Watch, Writer, expect, scenario_main, until, words
 
 REMOVED = "the member has been permanently removed from the cluster"
-# 3.4 and 3.5 say UNAVAILABLE, later ones what follows.
+# etcd 3.4 and 3.5 return UNAVAILABLE, later releases FAILED_PRECONDITION.
 NOT_LEARNER = [code + " etcdserver: rpc not supported for learner" for code in ("UNAVAILABLE", "FAILED_PRECONDITION")]
 NOT_FOUND = "NOT_FOUND etcdserver: member not found"
 NOT_STARTED = "UNKNOWN etcdserver: re-configuration failed due to not enough started members"
@@ -23,15 +21,15 @@ UNHEALTHY = "UNAVAILABLE etcdserver: unhealthy cluster"
 
 
 def remove(via, node, member):
-    """Removes and sees the member stop for good."""
+    """Removes a member and expects its process to exit."""
     def ask():
         try:
             via.call("Cluster/MemberRemove", ID=member)
         except grpc.RpcError as error:
-            # Connections that are not yet five seconds old, or were lost for a moment.
+            # The strict reconfiguration check fails until all peer connections are five seconds old.
             if words(error) == UNHEALTHY:
                 return False
-            # Nor does a member that removes itself end before it has answered.
+            # Any other error is a failure: even a member that removes itself must respond before it exits.
             raise Failure("MemberRemove: " + words(error)) from None
         return True
     until("%s may be removed" % node.name, ask, 30, 0.2)
@@ -46,28 +44,28 @@ def members_come_and_go(stage):
     c.add(4)
     expect(c[4].get("k19") == b"199", "the new member has the data")
     c[4].put("from", "n4")
-    # A follower, asked of another follower.
+    # Remove a follower through another follower.
     leader = c.leader()
     followers = c.followers()
     gone = followers[0]
     remove(followers[1], gone, gone.id)
     for node in c.running:
-        # Each lists what it has applied: a slow disk may keep one behind.
+        # Each member lists the membership that it has applied, which can lag on a slow disk.
         until("%s no longer lists the removed member" % node.name,
               lambda: len(node.call("Cluster/MemberList").members) == 3)
-    # The leader, asked of a follower: another leads, and writes go on.
+    # Remove the leader through a follower: another member takes over, and writes continue.
     via = next(n for n in c.running if n is not leader)
     remove(via, leader, leader.id)
     until("a new leader", lambda: c.leader() is not leader)
     until("writes go on", lambda: via.put("after", "leader removed", seconds=2))
-    # A member that removes itself: the one that leads now.
+    # The new leader removes itself.
     self_removed = c.leader()
     rest = next(n for n in c.running if n is not self_removed)
     remove(self_removed, self_removed, self_removed.id)
     until("the last one writes alone", lambda: rest.put("after", "all removed", seconds=2))
     expect(len(rest.call("Cluster/MemberList").members) == 1, "one member is left")
     rest.refused(NOT_STARTED, "Cluster/MemberRemove", ID=rest.id)
-    # Removed members do not come back with their old data; where nobody can tell them they must know by themselves.
+    # A removed member cannot return with its old data, even if no peer is left to reject it.
     gone.start()
     expect(gone.ended(30) is not None, "a removed member came back")
     expect(REMOVED in gone.log().rsplit("----", 1)[1], "it says why")
@@ -75,7 +73,7 @@ def members_come_and_go(stage):
 
 
 def wait_connected(c):
-    """Until every member has been connected with the others for the five seconds that strict checks want."""
+    """Waits until all peer connections are five seconds old, as the strict reconfiguration check requires."""
     time.sleep(5.2)
 
 
@@ -109,7 +107,7 @@ def learner_life(stage):
     learner.refused(NOT_LEARNER, "KV/Put", key=b"k1", value=b"no")
     learner.refused(NOT_LEARNER, "Cluster/MemberList")
     learner.refused(NOT_LEARNER, "Lease/LeaseGrant", TTL=10)
-    # Kept out of the quorum: with one voter away writes go on, with two they do not, learner or not.
+    # The learner does not count toward the quorum: writes continue with one of three voters down.
     away = c.followers()
     away = [n for n in away if n is not learner][:2]
     away[0].kill()
@@ -122,10 +120,10 @@ def learner_life(stage):
     until("no longer a learner", lambda: not learner.status().isLearner)
     c.lead(learner)
     learner.put("led by", "learner")
-    # As a voter it counts: of four, one may be away.
+    # The promoted member is a full voter, and the others follow it.
     expect(c[1].get("led by") == b"learner", "the others follow")
     c.same(5)
-    # A learner may be removed without any check.
+    # A learner can be removed without the quorum check.
     other = c.add(5, learner=True)
     until("the second learner has the data", lambda: other.get("led by", serializable=True) == b"learner")
     remove(c[1], other, other.member)
@@ -147,14 +145,14 @@ def peer_url_changes_while_away(stage):
     c.lead(moved)
     moved.put("led", "from the new address")
     c.same(3)
-    # Once more, of a member that is up and does not know: it is found where it was said to be only after its restart.
+    # Every member lists the new peer URL.
     for node in c.running:
         urls = [u for m in node.call("Cluster/MemberList").members for u in m.peerURLs]
         expect(moved.peer_url in urls, "%s knows the new URL" % node.name)
 
 
 def joins_past_one_that_is_behind(stage):
-    """The member that is asked first has not heard of the new one yet: its disk is slow."""
+    """The first peer that the new member contacts has a slow disk and has not applied the MemberAdd yet."""
     c = stage.cluster(3)
     c.lead(c[3])
     c[1].kill()
@@ -166,7 +164,7 @@ def joins_past_one_that_is_behind(stage):
 
 
 def strict_reconfiguration(stage):
-    # From one: growing to two is let through, then nothing until the second has started.
+    # A single member may add a second one, but no further change is allowed until that one has started.
     c = stage.cluster(1)
     one = c[1]
     one.refused(NOT_STARTED, "Cluster/MemberRemove", ID=one.id)
@@ -176,7 +174,7 @@ def strict_reconfiguration(stage):
     until("two are healthy", lambda: all(n.http("/health")[0] == 200 for n in c))
     c.add(3)
     wait_connected(c)
-    # Of three with one away: a live one must stay, the dead one may go.
+    # With one of three members down, a live member cannot be removed, but the dead one can.
     dead = c.followers()[0]
     member = dead.id
     dead.kill()
@@ -197,13 +195,13 @@ def wiped_member(stage):
         c[1].put("k%d" % number, number)
     wiped = c.followers()[0]
     wiped.kill()
-    # A real member takes "existing" at its word and panics when the leader counts on what it has lost.
+    # With "existing", a wiped etcd member starts, and panics when the leader refers to entries that it has lost.
     for state in ("new", "existing") if stage.programs.subject == "covey" else ("new",):
         wiped.wipe()
         wiped.start(state)
         expect(wiped.ended(30) not in (0, -4), "a wiped member ended with status %s" % wiped.process.returncode)
         expect("has already been bootstrapped" in wiped.log().rsplit("----", 1)[1], "it says why, as " + state)
-    # The others never noticed; the way back is a new identity.
+    # The other members are unaffected. The wiped member can only return with a new member ID.
     rest = c.running
     until("writes go on", lambda: rest[0].put("without", "it", seconds=3))
     member = next(m.ID for m in rest[0].call("Cluster/MemberList").members if m.name == wiped.name)
@@ -269,7 +267,7 @@ def force_new_cluster(stage):
     until("three are healthy", lambda: all(n.http("/health")[0] == 200 for n in c))
     expect(c[13].get("k50") == b"50", "the new members have the data")
     c.same(5)
-    # A member of the old cluster is a stranger now.
+    # A member of the old cluster cannot affect the new one.
     lost[0].start()
     stranger = lost[0]
     time.sleep(1)
@@ -288,7 +286,7 @@ def leases(stage):
     expect(a.call("Lease/LeaseTimeToLive", ID=12345).TTL == -1, "a lease nobody granted")
     left = b.call("Lease/LeaseTimeToLive", ID=lease, keys=True)
     expect(left.grantedTTL == 6 and len(left.keys) == 5 and 3 <= left.TTL <= 6, "time to live on a follower: %s" % left)
-    # Very many keys are listed by the member that is asked, which must not be behind the one that took them.
+    # The member that receives the request lists the keys of a large lease itself, so it must not lag behind the writes.
     large, keys = a.call("Lease/LeaseGrant", TTL=600).ID, [b"many/%04d" % i for i in range(1500)]
     for start in range(0, len(keys), 100):
         a.call("KV/Txn", success=[{"request_put": dict(key=key, lease=large)} for key in keys[start:start + 100]])
@@ -297,10 +295,10 @@ def leases(stage):
     a.call("Lease/LeaseRevoke", ID=large)
     left = b.call("Lease/LeaseTimeToLive", ID=large, keys=True)
     expect(left.TTL == -1 and not left.keys, "a large lease that was revoked")
-    # The leader alone ends leases, for all.
+    # The leader expires leases for the whole cluster.
     until("the short lease ended", lambda: all(n.get("short", serializable=True) is None for n in c), 30)
     until("and is gone everywhere", lambda: all(n.call("Lease/LeaseTimeToLive", ID=short).TTL == -1 for n in c), 30)
-    # Kept alive through a follower, over a change of leader, for longer than it was granted.
+    # Keep the lease alive through a follower, across a leader change, for longer than its TTL.
     stopped, answers, problems = threading.Event(), [], []
 
     def keep():
@@ -323,13 +321,13 @@ def leases(stage):
     expect(answers and set(answers) == {6}, "keep-alives answered %s, failed %s" % (answers, problems))
     leader.start()
     c.ready()
-    # Nobody keeps it alive any more: it ends, for all, in one revision.
+    # Without keep-alives the lease expires on all members, and its keys are deleted in one revision.
     until("the lease ended", lambda: all(n.get("leased/3", serializable=True) is None for n in c), 25)
     watch = Watch(lambda: [c[1]], b"leased/", b"leased0", 1)
     until("its keys were deleted", lambda: sum(e[1] == 1 for e in watch.events) == 5, 30)
     watch.stop()
     expect(len({e[0] for e in watch.events if e[1] == 1}) == 1, "in one revision: %s" % watch.events)
-    # Revoked through a follower.
+    # Revoke a lease through a follower.
     lease = a.call("Lease/LeaseGrant", TTL=100).ID
     b.put("revoked", "1", lease=lease)
     c.followers()[0].call("Lease/LeaseRevoke", ID=lease)
@@ -387,7 +385,7 @@ def no_quorum(stage):
         node.start()
     c.ready()
     until("writes go on", lambda: one.put("k", "x", seconds=3))
-    # What timed out may have happened or not, but not twice and not later than what was written since.
+    # The put that timed out may have been applied, but not after this later write.
     expect(one.get("k") == b"x", "the last write stands")
     c.same()
     return "put: %s after %.1f s; read: %s" % (said, waited, read)

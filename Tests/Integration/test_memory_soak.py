@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs a steady mixed load on three members with --io-threads 3, restarts two of them again and again, and checks that the memory of
-the third stays flat. It takes an hour by default, so it is not part of `make test`.
+"""Runs a steady mixed load on three members with I/O threads, repeatedly restarts two of them, and checks that the memory of the third
+stays flat. It takes an hour by default, so it is not part of `make test`.
 
-    memory.py [--seconds N] [--seed S]
+    .deps/venv/bin/pytest -s -m soak Tests/Integration/test_memory_soak.py [--seconds=N]
 """
 
 import random
@@ -58,13 +58,13 @@ OPERATIONS = [write] * 30 + [read] * 10 + [transact] * 5 + [use_lease] * 3 + [wa
 
 
 def anonymous_mebibytes(node):
-    """Pages of mapped files are left out: the kernel takes them back when it needs them."""
+    """Returns resident anonymous memory. Mapped files are excluded, because the kernel can reclaim their pages."""
     with open("/proc/%d/status" % node.process.pid) as file:
         return next(int(line.split()[1]) for line in file if line.startswith("RssAnon")) / 1024
 
 
 def maintain(c, number):
-    """One step between two samples."""
+    """Runs one maintenance action between two samples."""
     observed = c[1]
     revision = until("a revision", lambda: observed.put("tick", "1").header.revision)
     if number % 3 == 0:

@@ -1,9 +1,6 @@
 #!/usr/bin/env python3
-"""Runs Covey and real etcd members in one cluster: joining, leading, snapshots in both directions, all kinds under load, changing
-a live cluster from one program to the other and back, and restoring each other's backups.
-
-    mixed.py [--seconds N] [--seed S] [NAME...]
-"""
+"""Runs Covey and etcd members in one cluster: joins, leadership, snapshots in both directions, load with faults, rolling replacement of
+one implementation by the other, and restoring each other's backups."""
 
 import collections
 import json
@@ -17,15 +14,15 @@ import grpc
 
 from cluster import CLIENT_PORT, PEER_PORT, Failure, Node, Watch, Writer, expect, scenario_main, until, words
 
-# Covey lets entries go soon, so that a member that was away needs a snapshot. Real servers of these versions always keep
-# 5000 entries, once they have taken a snapshot at all.
+# Makes Covey truncate its log early, so that a member that was down needs a snapshot. etcd 3.4 and 3.5 always keep 5000 entries after a
+# snapshot.
 SOON = {"covey": ["--snapshot-count", "100", "--snapshot-catchup-entries", "10"], "etcd35": ["--snapshot-count", "100"],
         "etcd34": ["--snapshot-count", "100"]}
 REAL_KEEPS = 5000
 
 
 def bulk(node, count, prefix="bulk", keys=200, size=20):
-    """Many puts on one connection, fifty at a time."""
+    """Sends `count` puts on one connection, with up to 50 in flight."""
     method = "/etcdserverpb.KV/Put"
     request, answer = node.cluster.programs.methods[method]
     call = node.open().unary_unary(method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
@@ -39,12 +36,12 @@ def bulk(node, count, prefix="bulk", keys=200, size=20):
 
 
 def snapshots_received(node):
-    """By the node's own log: both programs say that they applied a snapshot."""
+    """Counts the snapshots that the node has applied, from a log message that Covey and etcd share."""
     return node.log().count('"msg":"applied snapshot"')
 
 
 def joins(stage, kind):
-    """A Covey member joins a live real cluster, is promoted, leads it, gives and takes snapshots."""
+    """A Covey member joins a running etcd cluster, is promoted, leads it, and sends and receives snapshots."""
     c = stage.cluster(kind=[kind] * 3, flags=SOON)
     bulk(c.leader(), 400)
     lease = c[1].call("Lease/LeaseGrant", TTL=1000).ID
@@ -60,25 +57,25 @@ def joins(stage, kind):
     expect(ours.get("led/n1") == b"by covey" and c[3].get("led/n2") == b"by covey", "writes on all go through it")
     expect(c[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "it answers for leases")
     c.same(5)
-    # A real member that was away gets a snapshot from us.
+    # An etcd member that was down receives a snapshot from Covey.
     away = c[2]
     before = snapshots_received(away)
     away.stop()
-    # Covey forgets a thousand entries at a time.
+    # Covey truncates its log in steps of 1000 entries.
     bulk(ours, 2500)
     away.start()
     until("the member that was away is healthy", lambda: away.http("/health")[0] == 200)
     c.same(5)
     expect(snapshots_received(away) > before, "it was sent a snapshot")
     expect(c.leader() is ours, "by the Covey leader")
-    # And we, away, get one from a real leader.
+    # The Covey member that was down receives a snapshot from an etcd leader.
     here = ours.call("Maintenance/Status").raftIndex
     ours.kill()
     leader = c.leader()
     bulk(leader, REAL_KEEPS, keys=500)
 
     def forgotten():
-        """It snapshots and forgets in the background, and not at all for half a minute after it has sent a snapshot."""
+        """etcd snapshots and truncates its log in the background, and not within 30 s after sending a snapshot."""
         bulk(leader, 300, keys=500)
         return any(int(index) > here for index in re.findall(r'"compacted Raft logs","compact-index":(\d+)', leader.log()))
 
@@ -87,7 +84,7 @@ def joins(stage, kind):
     until("we are healthy again", lambda: ours.http("/health")[0] == 200)
     c.same(5)
     expect(snapshots_received(ours) == 2, "from a snapshot of the real leader: %d" % snapshots_received(ours))
-    # The snapshot's leases and leadership are worth something.
+    # The member restored from the snapshot can lead and revoke the snapshot's leases.
     c.lead(ours)
     c[1].call("Lease/LeaseRevoke", ID=lease)
     expect(c[3].get("leased") is None, "revoked with its key")
@@ -103,7 +100,7 @@ def joins_34(stage):
 
 
 class MixedLoad:
-    """Puts, deletes, transactions, leases, compaction and changes of users on all members, by a few threads."""
+    """Background threads that send puts, deletes, transactions, lease calls, compactions and user changes to all members."""
 
     def __init__(self, c, rng):
         self.c, self.random, self.stopped = c, rng, False
@@ -195,9 +192,10 @@ class MixedLoad:
 
 
 def garbled(stage):
-    """What a Covey member takes from strange clients ends no member of any kind, and means the same to all.
+    """Fuzzed requests that a Covey member accepts crash no member, and all members apply them identically.
 
-    But for what old releases understand differently: several alarms at a time, and permissions inside transactions."""
+    Excluded is what old etcd releases handle differently: several simultaneous alarms, and permissions inside transactions.
+    """
     c = stage.cluster(kind=["covey", "etcd35", "etcd34"])
     generator = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.build/debug/covey-fuzz")
     said = subprocess.run(
@@ -222,21 +220,21 @@ def garbled(stage):
 
 
 def same_users(c):
-    """Every member tells the same story about users and roles. (Not asked: AuthStatus. A 3.5.1 member proposes it, and a
-    3.4 member that meets it in the log panics.)"""
+    """Expects the same users and roles on all members. It avoids AuthStatus: etcd 3.5.1 proposes that request, and etcd 3.4 panics when
+    it finds it in the log."""
     def told(node):
         users = node.call("Auth/UserList").users
         roles = node.call("Auth/RoleList").roles
         return (
             [(u, list(node.call("Auth/UserGet", name=u).roles)) for u in users],
-            # What the role root may do is written out by some releases and not by others.
+            # Only some releases list the permissions of the root role.
             [(r, [(p.permType, p.key, p.range_end) for p in node.call("Auth/RoleGet", role=r).perm]) for r in roles if r != "root"])
     stories = {n.name: told(n) for n in c.running}
     expect(len({repr(s) for s in stories.values()}) == 1, "users and roles differ: %s" % stories)
 
 
 def all_kinds_under_load(stage):
-    """One member of each kind; rounds of load with members killed, stopped and started, then everything compared."""
+    """Runs rounds of load on one member of each kind while members are killed, stopped and restarted, and compares all state."""
     c = stage.cluster(kind=["covey", "etcd35", "etcd34"], flags=SOON)
     c[1].call("Auth/UserAdd", name="root", password="r")
     c[1].call("Auth/RoleAdd", name="root")
@@ -258,7 +256,7 @@ def all_kinds_under_load(stage):
                 except grpc.RpcError:
                     pass
                 continue
-            # Releases 3.5.0 to 3.5.2 lose track of what they applied when killed: known, theirs, and not the question here.
+            # etcd 3.5.0 to 3.5.2 can lose their applied index when killed. That known etcd bug is not under test.
             if what == "stop" or victim.kind == "etcd35":
                 victim.stop()
             else:
@@ -269,7 +267,7 @@ def all_kinds_under_load(stage):
         load.stop()
         total += load.done
         problems += load.problems
-        # With auth on, tokens of one member are known to all.
+        # With authentication on, a token from one member is valid on all.
         c[1].call("Auth/AuthEnable")
         token = until("a token", lambda: c[2].call("Auth/Authenticate", name="root", password="r").token)
         for node in c:
@@ -288,8 +286,8 @@ def all_kinds_under_load(stage):
 
 
 def walk(stage):
-    """Three real members replaced by Covey one by one under a writer and a watcher, and then walked back."""
-    # Among Covey members alone the cluster would rise, and no member of 3.5 could come back.
+    """Replaces three etcd members with Covey members one by one, and back again, while a writer and a watcher run."""
+    # Pin the version: a cluster of only Covey members would upgrade itself, and etcd 3.5 could not rejoin.
     c = stage.cluster(kind=["etcd35"] * 3, flags={"covey": ["--api-level", "3.5"]})
     writer = Writer(lambda: c.running)
     watch = Watch(lambda: c.running, b"w/", b"w0", 1)
@@ -303,7 +301,7 @@ def walk(stage):
             c.promote(new)
             member = old.id
             via = next(n for n in c.running if n is not old)
-            # As careful operators do, except for one of three, which goes while it leads.
+            # Transfer leadership away first, as a careful operator would, except for every third member, which is removed as leader.
             if c.leader() is old and old.number % 3 != 0:
                 c.lead(new)
             elif old.number % 3 == 0:
@@ -345,7 +343,7 @@ def removed(via, member):
 
 
 class Flood:
-    """Many puts under way through one member all the time, and how those ended that failed."""
+    """Keeps many puts in flight through one member, and counts their errors."""
     WIDTH = 40
 
     def __init__(self, node):
@@ -375,14 +373,14 @@ class Flood:
 
 
 def leader_removed_by_a_real_member(stage):
-    """A real member just proposes the removal of a Covey leader. No put waits for its time-out because of that: neither
-    at the leader, nor at those who pass theirs on to it. With two members the one that asks must lead next."""
+    """An etcd member proposes the removal of a Covey leader without transferring leadership first. No put may time out because of that,
+    on the leader or on a follower. With two members, the proposer must become the next leader."""
     clusters = [stage.cluster(kind=["covey"] + ["etcd35"] * others) for others in (1, 2)]
     lines = []
     for c in clusters:
         problem, line = removal_under_flood(c)
         if problem:
-            # On a starved machine the leadership may not be handed over in time: then it is as among real members.
+            # On an overloaded machine the leadership transfer can be too late. The result is then the same as in an etcd cluster.
             lines.append("first " + problem)
             problem, line = removal_under_flood(stage.cluster(kind=[n.kind for n in c]))
         expect(not problem, "%s (%s)" % (problem, "; ".join(lines)))
@@ -391,14 +389,14 @@ def leader_removed_by_a_real_member(stage):
 
 
 def removal_under_flood(c):
-    """(problem or None, what was seen)"""
+    """Returns a description of the problem or None, and a summary."""
     leader, via, member = c[1], c[2], c[1].id
     c.lead(leader)
     floods = [Flood(node) for node in c]
     until("puts flow on all", lambda: all(flood.done > 100 for flood in floods))
 
     def remove():
-        # Refused until the members have been connected for five seconds. Leadership may have moved meanwhile.
+        # Rejected until the members have been connected for five seconds. Leadership may have moved in the meantime.
         c.lead(leader)
         return removed(via, member)
     until("the leader may be removed", remove, 40, 0.2)
@@ -425,7 +423,7 @@ def tool(argv, environment=None, **more):
 
 
 def backups_cross_over(stage):
-    """`snapshot save` from a leader of one kind, restored by the other's tools and served by the other's members."""
+    """A snapshot saved from one implementation is restored with the other's tools and served by its members."""
     programs = stage.programs
     etcdctl, etcdutl = (os.path.join(programs.tools35, name) for name in ("etcdctl", "etcdutl"))
     restores = {
@@ -475,12 +473,12 @@ def backups_cross_over(stage):
 
 
 def received_in_pieces(stage):
-    """A member that is sent the store ends at each step of taking it over, and goes on from there when it starts again:
-    sent by one of ours, which becomes a store while it comes, and by a real one, which becomes a file first."""
+    """A member crashes at each step of installing a snapshot, and recovers after a restart. A snapshot from Covey is written to a store
+    as it arrives; one from etcd is saved as a file first."""
     for kind in ("covey", "etcd35"):
         c = stage.cluster(kind=[kind] * 3, flags=SOON)
         leader = c.leader()
-        # Pages of many pairs, pairs of many pages, and buckets within the root's page.
+        # Cover pages with many pairs, pairs that span many pages, and inline buckets.
         bulk(leader, 2500 if kind == "covey" else REAL_KEEPS + 500, keys=1500)
         for number, size in enumerate((1, 4000, 100_000, 1_000_000)):
             leader.put("large/%d" % number, b"%d" % number * size)
@@ -497,7 +495,7 @@ def received_in_pieces(stage):
             left = [n for n in os.listdir(store) + os.listdir(os.path.join(store, "snap"))
                     if n.startswith("tmp") or n.endswith((".snap.db", ".received", ".old", ".new")) or "incoming" in n]
             expect(not left, "nothing is left over after %s: %s" % (place, left))
-            # What the log does not know of is sent again; what it does is there.
+            # A snapshot that is not yet recorded in the WAL is sent again; a recorded one is installed from disk.
             said = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
             expect((said in node.log()) == (place != "snapshot.kept"), "it goes on from what it has after " + place)
             leader.call("Cluster/MemberRemove", ID=node.member)
@@ -507,8 +505,8 @@ def received_in_pieces(stage):
 
 
 def moved_members_are_joined(stage):
-    """All members have moved to other peer URLs, and go on telling the old ones: what they advertise is looked at once, at the
-    first start, and nobody changes it. One of ours that joins has to answer them where the list of members says they are."""
+    """All members have moved to new peer URLs but still advertise the old ones, because the flag only matters at the first start and is
+    rarely updated. A joining Covey member must use the URLs from the member list."""
     c = stage.cluster(kind=["covey", "etcd35", "etcd34"])
     for node in c:
         old, node.peer_url = node.peer_url, node.peer_url.replace(":34380", ":34381")

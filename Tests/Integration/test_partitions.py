@@ -1,12 +1,9 @@
 #!/usr/bin/env python3
-"""Cuts three members off from each other while clients work. Each member has its own network namespace.
+"""Partitions three members from each other under load, and checks that every history is linearizable.
 
-    partitions.py [--seconds N] [--seed S]
-
-The script runs itself again in a namespace where it may create network devices: a bridge, on which the clients are, and for each
-member a namespace behind a virtual cable. A cut from A to B gives A a wrong hardware address for B. Whatever A sends to B is then
-lost silently, in one direction only, while clients still reach both. The members cannot know, and an old leader with clients of
-its own must find out by itself that it no longer leads.
+The test runs in a private network namespace with a bridge for the clients. Each member has its own namespace, connected by a veth pair.
+To cut the link from A to B, A gets a wrong MAC address for B. Its packets are then dropped without an error, in one direction only,
+while clients still reach both. An old leader that still has clients must therefore detect by itself that it no longer leads.
 """
 
 import os
@@ -26,7 +23,7 @@ def ip(*words):
 
 
 class Cables:
-    """A place for members (see `Loopback`): namespaces around a bridge, and the cuts between them."""
+    """A network for members (compare `Loopback`): namespaces connected by a bridge, with links that can be cut."""
 
     def __init__(self, count):
         self.holders, self.cuts = {}, set()
@@ -36,7 +33,7 @@ class Cables:
         ip("link", "set", "hub", "up")
         self.count = count
         for number in range(1, count + 1):
-            # A namespace lives as long as a process in it: this one waits for its standard input to end.
+            # A namespace exists as long as a process is in it. This one runs until its standard input is closed.
             holder = subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
             self.holders[number] = holder
             mine = os.readlink("/proc/self/ns/net")
@@ -66,7 +63,7 @@ class Cables:
         self.inside(a, "neigh", "replace", self.host(b), "lladdr", address, "dev", "eth0", "nud", "permanent")
 
     def cut(self, a, b, both=True):
-        """What `a` sends to `b` is lost; what `b` sends to `a` too, unless it is a cut of one way."""
+        """Drops the packets from `a` to `b` and, if `both` is true, those from `b` to `a`."""
         for x, y in ((a, b), (b, a))[:2 if both else 1]:
             self.cuts.add((x, y))
             self.route(x, y, NOWHERE)
@@ -85,7 +82,7 @@ class Cables:
 
 
 def partition(c, place, rng):
-    """One cut between the members; the name of its kind and whether a majority can still work."""
+    """Creates a random partition. Returns its kind, the previous leader and the other members."""
     leader = c.leader()
     others = [n for n in c if n is not leader]
     a, b = rng.sample(others, 2)
@@ -140,7 +137,7 @@ def partitions_under_load(stage):
                             if node is not second:
                                 place.cut(second.number, node.number)
                 elif kind in ("one link", "one way", "follower alone"):
-                    # A majority is connected: clients must be served somewhere, cut or not.
+                    # A majority is still connected, so some member must serve writes.
                     until("somebody is served while " + kind, lambda: any(
                         served(n) for n in c), 30)
                 time.sleep(stage.random.choice((0, 0.3, 1, 2.5, 6)))
@@ -165,7 +162,7 @@ def served(node):
     try:
         node.put("gap", "1", seconds=0.7)
         return True
-    except Exception:  # noqa: BLE001: an error here is "not this one".
+    except Exception:  # noqa: BLE001: any error means that this member does not serve.
         return False
 
 

@@ -1,9 +1,6 @@
-"""Sends recorded requests to a fresh server for each scenario, and compares every answer except for its masked parts.
+"""Replays conversations recorded from etcd against a new server, and compares every response except for its masked fields.
 
-    replay_vectors.py --server "COMMAND" --vectors DIR --protos DIR [--deviations FILE] [--only SCENARIO[/STEP]]...
-
-COMMAND is a server that accepts etcd's flags (etcd itself, or `covey server`). Prints a line for each failed step, and at the end
-"N passed, N failed, N skipped".
+The recordings and the intentional deviations from them are in Tests/Unit/Server/Data.
 """
 
 import argparse
@@ -27,12 +24,12 @@ from google.protobuf import json_format
 from peers import ALWAYS_MASKED, UNLIMITED, Server, compile_protos, free_port, masked
 
 
-# Fields of later releases, which 3.5 clients skip, and its recordings have not.
+# Fields added after 3.5, which its recordings do not have.
 NEWER_FIELDS = ["dbSizeQuota", "downgradeInfo", "storageVersion", "hash_revision"]
 
 
 def whole(messages):
-    """A streamed range may be cut elsewhere; all but its keys is in the last piece."""
+    """Merges the chunks of a streamed range, whose boundaries may differ. Only the last chunk may have fields other than `kvs`."""
     pieces = [m["range_response"] for m in messages if "range_response" in m]
     if not pieces:
         return messages
@@ -67,7 +64,7 @@ class Replay:
     def same(self, method, got, wanted, masks):
         masks = masks + self.newer_fields
         a, b = masked(self.decode(method, got), masks), masked(self.decode(method, wanted), masks)
-        if "members.ID" in masks:  # listed by id, which differs
+        if "members.ID" in masks:  # Members are ordered by ID, and the IDs differ.
             for m in (a, b):
                 m["members"] = sorted(m.get("members", []), key=json.dumps)
         return None if a == b else "got %s, wanted %s" % (json.dumps(a)[:1500], json.dumps(b)[:1500])
@@ -114,7 +111,7 @@ class Replay:
         return data
 
     def learn_ids(self, step, got):
-        """Ids and URLs of this run for those of the recording, from two answers to the same request."""
+        """Maps recorded member IDs and URLs to those of this run, by comparing the recorded response with the actual one."""
         if "response_hex" not in step:
             return
         recorded, own = self.methods[step["method"]][1](), self.methods[step["method"]][1]()
@@ -129,7 +126,7 @@ class Replay:
             self.own_ids[recorded.member.ID] = own.member.ID
 
     def substitute(self, message, field, step):
-        """Own values for what a recording could not know: ids and URLs of this run."""
+        """Replaces a recorded ID, revision or URL in a request with the value for this run."""
         if field == "memberID":
             message.memberID = self.member_id()
         elif field == "revision":
@@ -219,9 +216,9 @@ class Replay:
                                        + (["header.revision"] if where.startswith("quota/") else []))
         self.fail(where, difference) if difference else self.ok()
         if timeout == 3:
-            time.sleep(0.5)  # what the server does after a cancelled call, such as removing a candidate's key
+            time.sleep(0.5)  # Lets the server clean up after the canceled call, such as removing a candidate's key.
         if where.startswith("cluster/"):
-            time.sleep(0.35)  # the recording left as much between membership changes
+            time.sleep(0.35)  # The recording had the same pause between membership changes.
 
     def server_stream(self, where, step):
         wanted = step.get("status")
@@ -355,7 +352,7 @@ class Replay:
         return None
 
     def puts(self, where, step):
-        """Keys in a row: [form of the key, how many, form of the value, how often it is repeated]."""
+        """Writes series of keys. Each is [key format, count, value format, repetitions of the value]."""
         request = self.methods["/etcdserverpb.KV/Put"][0]()
         for key, count, value, times in step["puts"]:
             for n in range(1, count + 1):
@@ -416,7 +413,7 @@ class Replay:
             pass
 
     def exchange(self, server, request, headers):
-        """Status, headers and everything received until the end or two silent seconds."""
+        """Returns status, headers, and the body received until it ends or nothing arrives for two seconds."""
         body = (request.get("body") or "").encode()
         s = socket.create_connection(("127.0.0.1", server.client), timeout=10)
         try:
@@ -498,7 +495,7 @@ class Replay:
                         self.http(where, step, server)
                     else:
                         getattr(self, kind)(where, step)
-                except Exception as e:  # a defect of one step must not hide the others
+                except Exception as e:  # One failing step must not hide the others.
                     self.fail(where, "%s: %s" % (type(e).__name__, e))
                 if wanted and step["name"] in wanted:
                     break

@@ -1,16 +1,9 @@
 #!/usr/bin/env python3
-"""Repeats recorded calls of etcdctl with our program against a real etcd, and compares the output.
+"""Replays recorded etcdctl invocations and compares the output: Covey's etcdctl against etcd, and etcd's etcdctl against Covey.
 
-    replay.py --etcd COMMAND --ctl PATH [--recordings FILE] [--only SEQ,SEQ]
-
-It works the other way round, too: `--etcd "covey server"` with a real etcdctl shows that our server looks like etcd to it.
-
-For 3.6 and 3.7 there are only recordings. Our tools of that level run them against our server of that level:
-
-    replay.py --etcd "covey server --api-level 3.6" --ctl PATH --recordings Data/single-node-3.6.14.jsonl
-
-Every line of a recording is one call (Data/README.md). Expected differences are in `DEVIATIONS`, each with its reason. Any other
-difference is an error, and the exit status is 1.
+No binaries of etcd 3.6 and 3.7 can be installed, so their recordings run Covey's tools against Covey's server at that compatibility
+version. Every line of a recording is one invocation (Tests/Unit/Etcdctl/Data/README.md). Expected differences are listed in
+`DEVIATIONS` with their reasons; any other difference fails the test.
 """
 
 import argparse
@@ -31,14 +24,14 @@ import urllib.request
 
 from peers import free_port
 
-# What we do differently on purpose: sequence number -> reason. A deviation that has gone is an error too.
+# Intentional differences, as sequence number -> reason. A listed difference that no longer occurs also fails the test.
 DEVIATIONS = {
     "single-node-3.5.1.jsonl": {
         144: "comparing leases works; 3.5.1 crashes",
         417: "offline defragmentation belongs to `covey util`; the flag is deprecated",
     },
 }
-# Of later releases, where server and tools are ours.
+# For the recordings of 3.6 and 3.7, where both server and tools are Covey's.
 OF_LATER = {
     144: "comparing leases works; etcdctl crashes",
     412: "a directory of ours has no such file",
@@ -61,7 +54,7 @@ DEVIATIONS["single-node-3.7.1.jsonl"] = {
     540: "the same",
     554: "who holds the directory is told instead of a crash",
 }
-# The same where the server is ours and the tool the real one.
+# Intentional differences when etcd's etcdctl runs against Covey's server.
 SERVER_DEVIATIONS = {
     "single-node-3.5.1.jsonl": {
         345: "whether auth is on is told to everybody, as by 3.7",
@@ -69,21 +62,21 @@ SERVER_DEVIATIONS = {
         385: "a learner whose URL was changed stays a learner; 3.5.1 counts it among the voters then",
     },
 }
-# Masks that the recordings lack: sizes of files, and the lease of two seconds that may have run out.
+# Masks that the recordings lack: file sizes, and a two-second lease that may have expired.
 MORE_MASKS = {seq: ["db-size"] for seq in range(395, 399)} | {seq: ["lease-count"] for seq in range(215, 219)}
-# What more there is to mask in later releases. Hashes of stores with leases depend on the leases' ids.
+# Additional masks for 3.6 and 3.7. The hash of a store with leases depends on the lease IDs.
 LATER_MASKS = {
     "db-size": r'\d+%|"DBSizeInUse" : \d+',
     "raft-counters": r"(?<=#raft-counters, #raft-counters, )\d+|(?<=[|│])( +\d+ [|│]){3}",
     "kv-hash": r"\b\d{8,10}\b",
 }
-# What is compared after removing what one program says and the other need not.
+# Log lines on stderr, which are removed before the comparison.
 STDERR_NOISE = re.compile(r"(?m)^(\{\"level\".*|\d{4}[-/]\d\d[-/]\d\d.*|(WARNING|INFO|ERROR): .*|stty: .*)\n?")
 VERSION = re.compile(r"\b3\.5\.\d+\b")
 
 
 def in_any_order(text):
-    """Members are listed by id, and that of an added one is new each time: one of sixteen comes before the first."""
+    """Sorts member lists. They are ordered by ID, and the ID of an added member is random."""
     if "\x00" < text[:1] < " ":
         return "".join(sorted(text))
     member = re.compile(r'\{"ID":[^{}]*\}')
@@ -101,7 +94,7 @@ def unblocked():
 
 
 def recorded(path):
-    """Header and records of a file, with what another one has beneath it: only what is different is there twice."""
+    """Returns the header and records of a recording. A recording with a `base` stores only its differences from that file."""
     with open(path) as lines:
         header, *records = [json.loads(line) for line in lines]
     for record in records:
@@ -124,11 +117,11 @@ class Replay:
     def __init__(self, arguments):
         self.arguments = arguments
         self.header, self.records = recorded(arguments.recordings)
-        # Whose tools these are; 3.5 is what ours are to a member of 3.5 by themselves.
+        # The compatibility version of the tools. For 3.5 it is not set, because the tools detect it from the server.
         level = re.search(r"-(3\.\d+)\.\d+\.jsonl$", arguments.recordings)[1]
         self.level = level if "base" in self.header else None
         self.masks = {name: mask for name, mask in self.header["masks"].items() if "regex" in mask}
-        # Ids are random: one in eight is a digit shorter than those that were recorded.
+        # Lease IDs are random, and can have fewer digits than the recorded ones.
         if "lease-id" in self.masks:
             mask = self.masks["lease-id"]
             mask["regex"] = mask["regex"].replace("[0-9a-f]{16}", "[0-9a-f]{13,16}").replace(r"\d{18,19}", r"\d{16,19}")
@@ -143,7 +136,7 @@ class Replay:
         program, *words = shlex.split(self.arguments.etcd)
         return [os.path.abspath(program)] + words
 
-    # Ids are made from the advertised peer URL, which stays; where clients connect is a free port of the same width.
+    # Member IDs derive from the advertised peer URL, so it is kept. The client port is replaced by a free one with as many digits.
     def start_server(self):
         argv = self.server_program() + self.header["server_argv"][1:]
         url = argv[argv.index("--listen-client-urls") + 1]
@@ -177,7 +170,7 @@ class Replay:
     def start(self, argv, environment, stdin, out=subprocess.PIPE, error=subprocess.PIPE, tool="etcdctl"):
         if self.level:
             environment = {"ETCDCTL_API_LEVEL": self.level, "ETCDUTL_API_LEVEL": self.level, **environment}
-            # Directories of ours have no such file; they are named themselves.
+            # Covey's data directories have no such file; the tools take the directory itself.
             argv = [word.replace("/member/snap/db", "") for word in argv]
         return subprocess.Popen(
             [os.path.join(os.path.dirname(self.program), tool)] + [self.substitute(word) for word in argv], cwd=self.folder,
@@ -218,12 +211,12 @@ class Replay:
             self.start(during["argv"], {}, subprocess.DEVNULL).communicate()
         self.wait(process, lambda: os.path.getsize(files[0].name) >= wanted)
         status = None
-        # What failed when it was recorded ended before the signal came, and may take longer to get there now.
+        # A command that failed in the recording exited before the signal was sent, and may take longer to fail now.
         ends_itself = record["exit"] > 0
         if record.get("stop_signal") not in (None, "none") and not ends_itself and process.poll() is None:
             process.send_signal(getattr(signal, record["stop_signal"]))
         try:
-            # Standard input stays open until the process is gone: its end would be news.
+            # Keep standard input open until the process has exited, because EOF would change its behavior.
             process.wait(timeout=60)
         except subprocess.TimeoutExpired:
             process.kill()
@@ -239,13 +232,13 @@ class Replay:
         return texts[0], texts[1], process.returncode if status is None else status
 
     def wait(self, process, condition, seconds=15):
-        """Until it comes true, the process ends, or the time is over: then the comparison says what is missing."""
+        """Waits until the condition holds, the process exits or the time is up. The comparison then reports any missing output."""
         end = time.monotonic() + seconds
         while process.poll() is None and time.monotonic() < end and not condition():
             time.sleep(0.02)
 
     def watchers(self):
-        """How many watches the server has, by its own account."""
+        """Returns the server's number of watchers, from its metrics."""
         with urllib.request.urlopen(f"http://127.0.0.1:{self.ports[1]}/metrics") as page:
             for line in page.read().decode().split("\n"):
                 if line.startswith("etcd_debugging_mvcc_watcher_total "):
@@ -266,7 +259,7 @@ class Replay:
             if self.level:
                 text = re.sub(LATER_MASKS.get(name, "(?!)"), "#" + name, text)
         if "hash" in names and stream == "stdout" and {"snapshot", "status"} <= set(record.get("argv", [])):
-            # The hash loses its leading zeros, which the recorded mask does not know.
+            # The hash is printed without leading zeros, which the recorded mask does not allow for.
             text = re.sub(r"\b[0-9a-f]{4,7}\b(?= *[|,│])", "#hash", text, count=1)
         if "lease-count" in names:
             text = re.sub(r"found \d leases|(,?\{\"id\":|\n?(\"ID\" : )?)#lease-id\}?", "", text)
@@ -280,7 +273,7 @@ class Replay:
             lines = sorted(lines)
         if "key-order" in record.get("nondeterministic", []):
             lines = ["".join(sorted(line)) for line in lines]
-        # Boxes are as wide as what is in them.
+        # The width of a table depends on its contents.
         if set(record.get("nondeterministic", [])) & {"timing", "db-size", "raft-counters", "added-member-id", "hash", "kv-hash"}:
             lines = [re.sub(r"[-+ ─┬┼┴]{2,}", " ", line) for line in lines]
         return "\n".join(lines)
@@ -315,7 +308,7 @@ class Replay:
             self.before(record["seq"])
             out, error, code = self.run(record)
             for name, pattern in record.get("capture", {}).items():
-                # An id of fewer digits, as one of sixteen has, is filled up with blanks.
+                # An ID with fewer digits is padded with spaces.
                 match = re.search(pattern.replace("Member (", "Member +("), out.decode("utf-8", "replace"))
                 if match:
                     self.captures[name] = match.group(1)
@@ -342,7 +335,7 @@ class Replay:
         return bad
 
     def before(self, seq):
-        """What happened beside the recorded invocations."""
+        """Reproduces what was done outside the recording before invocation `seq`."""
 
     def end(self):
         self.server.terminate()
@@ -351,7 +344,7 @@ class Replay:
 
 
 class ClusterReplay(Replay):
-    """Three members; who leads at first does so as it did when this was recorded: m1, or who the first line names."""
+    """Replays against three members. The initial leader is the recorded one: m1, unless the header names another."""
 
     ports_of = {"3e97691411bfe19f": "27790", "138901faa9c73b71": "27791", "6383df67dba3b448": "27792"}
 
@@ -374,7 +367,7 @@ class ClusterReplay(Replay):
             if self.tool([every, "put", "ready", "1"]).returncode == 0:
                 break
         self.tool([every, "del", "ready"])
-        # Two members are enough for that, and the first recording asks all three.
+        # Those writes need only two members, but the first recorded invocation queries all three.
         for _ in range(20):
             if self.tool([every, "endpoint", "status"]).returncode == 0:
                 break
@@ -395,13 +388,13 @@ class ClusterReplay(Replay):
         if stream == "stderr":
             text = STDERR_NOISE.sub("", text)
         if self.level and "alarm:" in text:
-            # Blanks in the text of a message are a matter of chance from 3.7.
+            # From 3.7 on, the spacing in protobuf text output is randomized.
             text = re.sub(r'  alarm:', " alarm:", text)
             text = re.sub(r'alarm:NOSPACE (?=[],"])', "alarm:NOSPACE", text)
         if "leader" in record["nondeterministic"]:
             text = re.sub(r"true|false", "#bool", text)
         if record["seq"] < 17 or 24 <= record["seq"] <= 37:
-            # Two revisions were made to find out when the cluster was ready.
+            # The readiness check above added two revisions.
             text = re.sub(r'("[Rr]evision" ?: ?)\d+', r"\1#", text)
         if record["seq"] in (9, 10, 11):
             text = re.sub(r'\b\d{8,10}\b|"compact_revision":-?\d+|[-+ ]+', "#", text)
@@ -432,7 +425,7 @@ class ClusterReplay(Replay):
 
     def before(self, seq):
         if seq == 23:
-            # Filling the stores until every member is out of space takes chance; the alarms can also be raised by hand.
+            # Filling the stores does not reliably raise the alarm on every member, so raise the alarms explicitly.
             for n in range(10):
                 self.tool(["--endpoints=127.0.0.1:27790", "put", f"big{n}", "x"])
             for member in self.header.get("out_of_space", self.ports_of):

@@ -1,10 +1,5 @@
-"""Compares what our server and a real one say when they cannot start. For each command line it compares the exit code and the
-last log line (level, message, error) or, where the flags are invalid, the first line.
-
-    refusals.py --server "PATH server" --real FOLDER [--protos FOLDER] [--only NAME]
-
-Prints "N refusals agree". If some differ, prints the differences and exits with 1.
-"""
+"""Compares how Covey and etcd 3.5.1 fail to start. For each command line it compares the exit status and the last log record (level,
+message and error), or the first line of output if the flags are invalid."""
 
 import argparse
 import concurrent.futures
@@ -24,8 +19,8 @@ FILES = {
 
 
 def cases(taken):
-    """Name, words, environment; PEER and CLIENT stand for free ports. Not here: what is refused only since 3.5.1, or in
-    better words since."""
+    """Maps a name to arguments and environment. PEER and CLIENT are placeholders for free ports. Errors that etcd added or reworded
+    after 3.5.1 are not covered."""
     peer, client = "http://127.0.0.1:PEER", "http://127.0.0.1:CLIENT"
     usual = {
         "--data-dir": "data", "--listen-peer-urls": peer, "--initial-advertise-peer-urls": peer, "--initial-cluster":
@@ -107,7 +102,7 @@ def cases(taken):
 
 
 def end_of(command, words, env):
-    """Exit code, and the last words."""
+    """Runs the server, and returns its exit status and final error."""
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("ETCD", "COVEY"))}
     with tempfile.TemporaryDirectory(prefix="covey-refusals-") as folder:
         for name, text in FILES.items():
@@ -133,7 +128,7 @@ def end_of(command, words, env):
             records.append((record["level"], record["msg"], record.get("error", "")))
     if process.returncode == 2:
         return 2, [first]
-    # What came before the end differs in what else there was to warn of.
+    # Earlier records are not compared, because the servers log different warnings.
     fatal = [r for r in records if r[0] == "fatal"]
     return process.returncode, fatal or records[-1:] or [first]
 

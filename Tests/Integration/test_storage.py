@@ -1,6 +1,4 @@
-"""The store under large operations, defragmentation, kills and restarts, with real etcd 3.5.1 as the reference.
-
-    storage.py [--covey "BINARY server"] [--seed N] [--seconds ROUNDS] [--quota MEGABYTES] [SCENARIO...]
+"""Tests the store under large operations, defragmentation, kills and restarts, with etcd 3.5.1 as the reference.
 
 After each kind of operation a copy of the data directory must pass `covey util verify`, start, and have the same hash.
 """
@@ -51,7 +49,7 @@ def revision(node):
 
 
 def state(node):
-    """Everything that must be equal. The hash covers all values and their history."""
+    """Returns the state to compare. The hash covers all values and their history."""
     count = node.call("KV/Range", key=b"\0", range_end=b"\0", count_only=True, seconds=60)
     leases = sorted(lease.ID for lease in node.call("Lease/LeaseLeases").leases)
     return count.header.revision, count.count, node.hash(), leases
@@ -86,7 +84,7 @@ def save_snapshot(node, path):
 
 
 def copy_data(node, target):
-    """The directory as a kill at this instant would leave it."""
+    """Copies the data directory as a kill at this instant would leave it."""
     node.pause()
     try:
         threads = "/proc/%d/task" % node.process.pid
@@ -113,7 +111,7 @@ def reopens(stage, what, fill, expected):
 
 
 def restart_after_compaction(stage):
-    """LMDB leaves the file shorter than its last page here."""
+    """After this compaction, LMDB leaves the file shorter than its last page number implies. That is not truncation."""
     node = single(stage)
     for first in range(0, 2000, 100):
         node.call("KV/Txn", message=puts(node, [(b"k/%d" % i, b"v" * 500) for i in range(first, first + 100)]))
@@ -207,7 +205,7 @@ class Workload:
         self.kill()
 
     def kill_during_change(self):
-        """The change is there completely or not at all, and it is there if it was acknowledged."""
+        """The change is applied completely or not at all, and it is applied if it was acknowledged."""
         method, message = self.change()
         before = state(self.covey)
         killer = threading.Timer(self.random.uniform(0, 0.02), self.covey.process.kill)
@@ -261,7 +259,7 @@ def large_operations_with_kills(stage):
 
 
 def snapshot_install_during_defragmentation(stage):
-    """Sender and receiver defragment without a pause, and a client writes."""
+    """A snapshot is installed while sender and receiver defragment continuously and a client writes."""
     c = stage.cluster(3, flags={"covey": ["--max-txn-ops", "5000", "--snapshot-count", "10", "--snapshot-catchup-entries", "5"]})
     leader = c.leader()
     follower = c.followers()[0]

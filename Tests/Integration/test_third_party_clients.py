@@ -1,9 +1,4 @@
-"""Tests our server with clients written by others: aetcd (gRPC) and etcd3gw (the JSON gateway).
-
-    clients.py --server "COMMAND"
-
-Prints "clients passed". Anything that their users would not expect ends the script with an assertion.
-"""
+"""Tests the server with third-party clients: aetcd (gRPC) and etcd3gw (the JSON gateway)."""
 
 import argparse
 import asyncio
@@ -71,7 +66,7 @@ def gateway_client(port):
     check(lease.keys() == [b"g3"] and 20 < lease.ttl() <= 30 and lease.refresh() == 30, "lease")
     check(lease.revoke() and c.get("g3") == [], "a key outlives its lease")
     events, cancel = c.watch_prefix("gw/")
-    # The gateway's watch has begun when its first answer has come: what is written after is seen.
+    # The watch is established once its first response has arrived, so it sees these writes.
     threading.Thread(target=lambda: [c.put("gw/%d" % i, "z") for i in range(3)]).start()
     check([next(events)["kv"]["key"] for _ in range(3)] == [b"gw/%d" % i for i in range(3)], "watch")
     cancel()

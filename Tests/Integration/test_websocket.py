@@ -1,10 +1,4 @@
-"""Tests the JSON gateway's WebSocket with a client written for this: requests, streams, violations of the protocol, and random
-frames. Afterwards the server must still serve, without having grown.
-
-    websocket.py --server "PATH server" [--protos FOLDER] [--seed N] [--rounds N]
-
-Prints "N checks hold"; the first failed check ends the script.
-"""
+"""Tests the JSON gateway over WebSockets: requests, streams, protocol violations and random frames."""
 
 import argparse
 import base64
@@ -36,14 +30,14 @@ def frame(opcode, payload, final=True, mask=True):
 
 
 class Socket:
-    """A client's end."""
+    """A minimal WebSocket client."""
 
     def __init__(self, port, path, *headers, version="13", method="GET", key=None, early=b"", host="127.0.0.1"):
         self.socket = socket.create_connection((host, port), timeout=20)
         key = key if key is not None else base64.b64encode(os.urandom(16)).decode()
         lines = ["%s %s HTTP/1.1" % (method, path), "Host: localhost", "Upgrade: websocket", "Connection: keep-alive, Upgrade",
                  "Sec-WebSocket-Key: " + key, "Sec-WebSocket-Version: " + version] + list(headers)
-        # Frames may come in the packet of the handshake.
+        # `early` frames are sent in the same packet as the handshake.
         self.socket.sendall(("\r\n".join(lines) + "\r\n\r\n").encode() + early)
         self.bytes = b""
         while b"\r\n\r\n" not in self.bytes:
@@ -71,7 +65,7 @@ class Socket:
         return taken
 
     def next_frame(self):
-        """Its first byte, and its payload."""
+        """Returns the first byte and the payload of the next frame."""
         first, second = self.take(2)
         check(second < 128, "the server's frames are not masked")
         length = struct.unpack(">H", self.take(2))[0] if second == 126 else (
@@ -84,7 +78,7 @@ class Socket:
         return first & 15, payload
 
     def receive_message(self):
-        """A text of any size."""
+        """Returns a text message of any size, reassembled from its frames."""
         parts = []
         while True:
             first, payload = self.next_frame()
@@ -108,7 +102,7 @@ class Socket:
             check(True, "nothing follows a close")
 
     def expect_end(self):
-        """Closed by the server, whatever it says before."""
+        """Discards input until the server closes the connection."""
         try:
             while self.socket.recv(65536):
                 pass
@@ -234,7 +228,7 @@ def violations(port):
         try:
             socket.socket.sendall(data)
         except ConnectionError:
-            pass  # cut while it was still being sent
+            pass  # The server closed the connection while the data was being sent.
         try:
             socket.expect_close(code)
         except ConnectionResetError:
@@ -243,7 +237,7 @@ def violations(port):
 
 
 def noise(port, seed, rounds):
-    """Frames that are good, cut, flipped or made up; the server may answer or close, and goes on serving others."""
+    """Sends valid, truncated, bit-flipped and random frames. The server may respond or close the connection."""
     rng = random.Random(seed)
     good = [frame(TEXT, json.dumps({"create_request": {"key": b64("n")}})), frame(PING, "p"), frame(TEXT, "{}"), frame(PONG, ""),
             frame(TEXT, '{"progress_request":{}}'), frame(TEXT, "[1,", final=False), frame(0, "2]"), frame(CLOSE, b"")]

@@ -1,6 +1,8 @@
-"""Runs a real control plane on one and on three members, and kubeadm's own checks. `run` beside this file starts it and says what
-it needs. OBJECTS=20000 makes it long. `--etcd36 PROGRAM` also converts a cluster of that etcd, and `--subject etcd36` runs the
-scenarios on that etcd alone."""
+"""Runs a real Kubernetes control plane on one and on three members, and kubeadm's own checks. Start it with Tests/Kubernetes/run.
+
+OBJECTS=20000 makes the run longer. `--etcd36=BINARY` also converts a cluster of that etcd, and `--subject=etcd36` runs the tests on
+that etcd alone.
+"""
 
 import concurrent.futures
 import os

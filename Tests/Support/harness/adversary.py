@@ -1,23 +1,13 @@
-"""Tests what an unfriendly client can do to a member.
+"""Runs the attacks in Tests/Adversary, which test what a hostile client can do to a member.
 
-The member is one started here, one that is already running, or a real etcd for comparison.
+An attack is a test function that takes a `Victim` and is decorated with `attack`. It may return a line for the report. Besides the
+attack's own expectations, the harness checks what other clients would notice:
 
-An attack is a function of a `Victim`. It is in a file `attacks_*.py` beside this one, says in its first line what must hold, and
-checks it with `expect`. During each attack the harness watches what other clients would notice:
+- A `Bystander` keeps putting a small key, and none of its puts may be rejected.
+- Afterwards the same process must still run and accept a put.
+- Peak memory may grow by at most `memory_max` megabytes. CPU time and the bystander's slowest put are printed but not asserted.
 
-- a `Witness` puts a small key all the time, and none of its puts may be refused;
-- afterwards the member must be the same process, and accept a put;
-- the highest memory use, the processor time and the witness's slowest put are measured and printed, beside those of a real
-  server if there is one (`--beside`). Memory has a limit (`memory_max`, in MB more than before). Times have none, so that a busy
-  machine fails no test.
-
-    @attack(memory_max=50)
-    def unfinished_messages(victim):
-        '''messages that never end take no more than their share'''
-        with victim.http2() as connection: ...
-        return "what is worth telling"
-
-Run them with `Tests/Adversary/run`; `--help` lists the options.
+`--compare-etcd` repeats each attack on etcd 3.5.1 and prints its results. `--endpoint` attacks a server that is already running.
 """
 
 import argparse
@@ -44,8 +34,8 @@ ATTACKS = []
 
 
 def attack(size=1, flags=(), memory_max=100, tls=False, refusals=(), descriptors=None, alone=False):
-    """`size`: members of the cluster. `flags`: of each. `refusals`: texts that the witness's puts may meet all the same.
-    `descriptors`: the limit that the members are started with. `alone`: not beside others, it needs the machine's attention."""
+    """Turns a function of a `Victim` into a test. `size` and `flags` configure the cluster, and `descriptors` is the members' file
+    descriptor limit. `refusals` lists errors that the bystander may get. `alone` marks a timing-sensitive attack as `serial`."""
     def register(function):
         ATTACKS.append(types.SimpleNamespace(
             name=function.__name__, run=function, about=(function.__doc__ or "").strip().split("\n")[0], size=size,
@@ -55,7 +45,7 @@ def attack(size=1, flags=(), memory_max=100, tls=False, refusals=(), descriptors
 
 
 class Witness:
-    """Somebody else's client: one small put after the other, each on the same connection."""
+    """A well-behaved client that sends one small put after another on one connection."""
 
     def __init__(self, put, refusals):
         self.put, self.refusals = put, refusals
@@ -81,7 +71,7 @@ class Witness:
 
 
 class Victim:
-    """The member that is attacked, the first of its cluster, or the one at --endpoint."""
+    """The member under attack: the first of its cluster, or the server at --endpoint."""
 
     def __init__(self, node, cluster, pid, seed):
         self.node, self.cluster, self.pid = node, cluster, pid
@@ -90,14 +80,14 @@ class Victim:
         self.call, self.stream, self.put, self.get, self.http = node.call, node.stream, node.put, node.get, node.http
 
     def status(self, name):
-        """A number of /proc/PID/status; 0 for a server on another machine."""
+        """Returns a field of /proc/PID/status, or 0 if the server's process is unknown."""
         if not self.pid:
             return 0
         with open("/proc/%d/status" % self.pid) as file:
             return int(next(line for line in file if line.startswith(name + ":")).split()[1])
 
     def memory(self):
-        """Megabytes resident now."""
+        """Returns the resident memory in megabytes."""
         return self.status("VmRSS") / 1024
 
     def peak(self):
@@ -109,10 +99,10 @@ class Victim:
                 with open("/proc/%d/clear_refs" % self.pid, "w") as file:
                     file.write("5")
             except OSError:
-                pass  # Of another user: the peak is that of its whole life then, never less than the attack's.
+                pass  # The process belongs to another user. Its lifetime peak is then an upper bound for the attack's.
 
     def processor(self):
-        """Seconds of processor time so far."""
+        """Returns the CPU time used so far, in seconds."""
         if not self.pid:
             return 0
         with open("/proc/%d/stat" % self.pid) as file:
@@ -130,7 +120,7 @@ class Victim:
 
 
 class HTTP2:
-    """Frames by hand, for what no library would send. No flow control, no Huffman, no dynamic table unless you write it."""
+    """A raw HTTP/2 client for frames that no library would send. It has no flow control, Huffman coding or dynamic table."""
     DATA, HEADERS, PRIORITY, RESET, SETTINGS, PING, GOAWAY, WINDOW, CONTINUATION = 0, 1, 2, 3, 4, 6, 7, 8, 9
     END_STREAM, ACK, END_HEADERS = 1, 1, 4
 
@@ -166,19 +156,19 @@ class HTTP2:
 
     @classmethod
     def field(cls, name, value, first=0):
-        """A literal with a new name; `first` 0x40 puts it into the dynamic table."""
+        """Encodes a literal header field with a new name. With `first` = 0x40 it is added to the dynamic table."""
         name, value = (x if isinstance(x, bytes) else x.encode() for x in (name, value))
         return bytes([first]) + cls.integer(len(name), 7) + name + cls.integer(len(value), 7) + value
 
     @classmethod
     def head(cls, method, more=()):
-        """The fields of a gRPC call."""
+        """Encodes the headers of a gRPC call."""
         return b"".join(cls.field(*pair) for pair in [
             (":method", "POST"), (":scheme", "http"), (":path", method), (":authority", "covey"),
             ("content-type", "application/grpc"), ("te", "trailers"), *more])
 
     def open(self, method, more=(), flags=END_HEADERS):
-        """Begins a call and returns its stream."""
+        """Starts a call and returns its stream ID."""
         stream, self.next = self.next, self.next + 2
         self.send(self.HEADERS, flags, stream, self.head(method, more))
         return stream
@@ -188,7 +178,7 @@ class HTTP2:
         return b"\0" + struct.pack(">I", len(body)) + body
 
     def read(self):
-        """The next frame: (kind, flags, stream, payload); None when the server has closed."""
+        """Returns the next frame as (kind, flags, stream, payload), or None if the server has closed the connection."""
         while True:
             if len(self.buffer) >= 9:
                 length = int.from_bytes(self.buffer[:3], "big")
@@ -206,7 +196,7 @@ class HTTP2:
 
 
 class Elsewhere(Node):
-    """A server that somebody else started."""
+    """A server that the test did not start."""
 
     def __init__(self, programs, endpoint):
         self.cluster = types.SimpleNamespace(programs=programs)

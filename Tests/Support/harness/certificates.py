@@ -1,4 +1,4 @@
-"""Makes an authority and certificates for the members and clients of one scenario, with the openssl command."""
+"""Creates a CA and certificates for the members and clients of one test, with the openssl command."""
 
 import os
 import ssl
@@ -8,7 +8,7 @@ import grpc
 
 
 class Certificates:
-    """In a folder of the scenario. One leaf serves a member as server and client, on both ports."""
+    """A CA in a directory. Each member uses one certificate as server and as client, on both ports."""
 
     def __init__(self, folder):
         self.folder = folder
@@ -22,7 +22,7 @@ class Certificates:
         return os.path.join(self.folder, name)
 
     def issue(self, name, address=None, subject=None):
-        """`name`.pem and `name`.key, for an IP address if one is given; members dial each other from 127.0.0.1."""
+        """Writes `name`.pem and `name`.key. A certificate for `address` also covers 127.0.0.1, the source address of peer connections."""
         extensions = "extendedKeyUsage=serverAuth,clientAuth\n" + ("subjectAltName=IP:%s,IP:127.0.0.1\n" % address if address else "")
         with open(self.path(name + ".ext"), "w") as file:
             file.write(extensions)
@@ -40,7 +40,7 @@ class Certificates:
             raise OSError("openssl %s: %s" % (words[0], done.stderr))
 
     def flags(self, name):
-        """A member's: clients and members must show a certificate of this authority."""
+        """Returns the server flags that enable TLS and require client certificates from this CA on both ports."""
         pair = [self.path(name + ".pem"), self.path(name + ".key")]
         return [word for prefix, asks in (("", "--client-cert-auth"), ("peer-", "--peer-client-cert-auth")) for word in (
             "--%scert-file" % prefix, pair[0], "--%skey-file" % prefix, pair[1],

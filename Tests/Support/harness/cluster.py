@@ -1,8 +1,8 @@
-"""Runs whole clusters on the loopback interface, of Covey members, real etcd members or both, for the scenarios beside this file.
+"""Runs clusters of Covey members, etcd members or both on the loopback interface.
 
-Every member has its own address, 127.a.b.n with random a and b, and fixed ports there. It thus keeps its URLs over restarts and
-never collides with another test. Calls are raw gRPC with messages compiled from our .proto files. Nothing sleeps for a guessed
-time: `until` polls for a condition, and says which one was not met.
+Every cluster reserves a subnet 127.a.b.0/24, and every member listens on fixed ports at its own address in it. A member therefore keeps
+its URLs across restarts and cannot collide with another test. Calls are raw gRPC, with messages compiled from our .proto files. Tests
+do not sleep for a guessed time: `until` polls a condition and names it if it times out.
 """
 
 import argparse
@@ -33,7 +33,7 @@ from certificates import Certificates  # noqa: E402
 from peers import compile_protos  # noqa: E402
 
 CLIENT_PORT, PEER_PORT = 34379, 34380
-# A channel of its own per member and call site, that tries again soon: the default waits up to two minutes.
+# Every member gets its own channel with a short reconnect backoff; the default backoff grows to two minutes.
 CHANNEL = [
     ("grpc.max_receive_message_length", -1), ("grpc.max_send_message_length", -1), ("grpc.enable_http_proxy", 0),
     ("grpc.use_local_subchannel_pool", 1), ("grpc.initial_reconnect_backoff_ms", 50),
@@ -42,15 +42,15 @@ CHANNEL = [
 
 
 class Failure(Exception):
-    """What should have been and was not."""
+    """An expectation of a test was not met."""
 
 
 class Violation(Failure):
-    """What must never be: a history that cannot have happened, members that hold different data."""
+    """A safety property was violated: a history is not linearizable, or members hold different data."""
 
 
 class Tally:
-    """What a scenario went through; the last line of a long run adds them up."""
+    """Counts the operations and faults of a test. The summary at the end of a run adds them up."""
 
     def __init__(self):
         self.operations, self.faults, self.violations, self.gaps = 0, collections.Counter(), 0, []
@@ -62,7 +62,7 @@ class Tally:
         self.gaps += other.gaps
 
     def gap_line(self):
-        """Writes after the leader was lost: how long until the first success."""
+        """Describes how long writes were unavailable after the leader was lost."""
         gaps = sorted(self.gaps)
         return "write gaps: median %.2f s, longest %.2f s of %d" % (
             gaps[len(gaps) // 2], gaps[-1], len(gaps)) if gaps else "no write gaps measured"
@@ -77,12 +77,12 @@ def expect(condition, what):
         raise Failure(what)
 
 
-# How much longer than on a quiet machine anything may take. It costs time only where something fails.
+# Multiplies timeouts, so that tests pass on a loaded machine. It only costs time when a test fails.
 PATIENCE = 4
 
 
 def until(what, condition, seconds=30, every=0.02):
-    """Polls until `condition` gives something true, and returns that. Errors of calls count as 'not yet'."""
+    """Polls until `condition` returns a true value, and returns that value. RPC and connection errors count as false."""
     seconds *= PATIENCE
     deadline, last = time.monotonic() + seconds, None
     while time.monotonic() < deadline:
@@ -98,7 +98,7 @@ def until(what, condition, seconds=30, every=0.02):
 
 
 def words(error):
-    """Code and text of a failed call, as `UNAVAILABLE etcdserver: no leader`."""
+    """Returns the status code and message of a failed call, such as `UNAVAILABLE etcdserver: no leader`."""
     return "%s %s" % (error.code().name, error.details())
 
 
@@ -133,7 +133,7 @@ class Programs:
 
 
 class Node:
-    """One member: its process, its data, its log, and calls to it."""
+    """One member: its process, data directory and log, and a client for it."""
 
     def __init__(self, cluster, number, kind):
         self.cluster, self.number, self.kind = cluster, number, kind
@@ -155,8 +155,8 @@ class Node:
     # The process
 
     def start(self, state="new", initial=None, flags=(), failpoints=None):
-        """`initial`: the nodes named in --initial-cluster; without it those of the last start. `failpoints`: how the
-        disk of a Covey member fails, see Failpoint.swift."""
+        """Starts the process. `initial` lists the nodes for --initial-cluster and defaults to those of the previous start. `failpoints`
+        injects disk faults into a Covey member; see Failpoint.swift."""
         if initial is not None:
             self.flags = flags
             self.initial = ",".join("%s=%s" % (n.name, n.peer_url) for n in initial)
@@ -178,7 +178,7 @@ class Node:
         return self
 
     def rejoin(self):
-        """A real member that asks one that has not heard of it yet gives up; whoever runs it starts it again."""
+        """Restarts a joining etcd member that exited because the peer it contacted had not applied the MemberAdd yet."""
         if self.kind != "covey" and not self.running and "member count is unequal" in self.log().rsplit("----", 1)[1]:
             self.start("existing", flags=self.flags)
 
@@ -191,7 +191,7 @@ class Node:
             self.process.send_signal(number)
 
     def kill(self):
-        """As the power going: no word to anybody."""
+        """Kills the process without a graceful shutdown."""
         self.signal(signal.SIGKILL)
         self.paused = False
         if self.process:
@@ -210,7 +210,7 @@ class Node:
         self.paused = False
 
     def ended(self, seconds=30):
-        """The exit status, once the process ended by itself."""
+        """Waits for the process to exit, and returns its exit status."""
         try:
             return self.process.wait(seconds)
         except subprocess.TimeoutExpired:
@@ -220,7 +220,7 @@ class Node:
         shutil.rmtree(self.data, ignore_errors=True)
 
     def become(self, kind):
-        """The same place, another program, no data: for walks from one program to the other."""
+        """Wipes the data and switches to another kind of server at the same address."""
         self.wipe()
         self.kind = kind
 
@@ -240,7 +240,7 @@ class Node:
             return self.channel
 
     def call(self, method, seconds=10, metadata=(), **fields):
-        """`call("KV/Put", key=b"a", value=b"b")`: the answer's message, or grpc.RpcError."""
+        """Returns the response or raises grpc.RpcError. Example: `call("KV/Put", key=b"a", value=b"b")`."""
         method = method if method.startswith("/") else "/etcdserverpb." + method
         request, answer = self.cluster.programs.methods[method]
         message = fields.pop("message", None) or request(**fields)
@@ -266,7 +266,7 @@ class Node:
         return answer.kvs[0].value if answer.kvs else None
 
     def refused(self, wanted, method, **fields):
-        """The call must fail with exactly this code and text (or one of several)."""
+        """Expects the call to fail with exactly the status code and message in `wanted` (a string, or a list of alternatives)."""
         wanted = [wanted] if isinstance(wanted, str) else wanted
         try:
             until("%s takes a connection" % self.name, self.takes_calls)
@@ -280,7 +280,7 @@ class Node:
         return self.call("Maintenance/Status", seconds=3)
 
     def takes_calls(self):
-        """Whatever it says to them."""
+        """Returns a true value if the member responds to RPCs, even with an error."""
         try:
             return self.status()
         except grpc.RpcError as error:
@@ -319,7 +319,7 @@ class Node:
 
 
 class Loopback:
-    """Where the members of a cluster live: each at an address of its own on the loopback device."""
+    """The default network of a cluster: every member has its own address on the loopback device."""
 
     def __init__(self):
         # Addresses must differ between runs at the same time, seeds need not.
@@ -330,12 +330,12 @@ class Loopback:
         return "127.%d.%d.%d" % (*self.net, number)
 
     def enter(self, number):
-        """What to put before a member's command."""
+        """Returns the prefix for a member's command line that runs it in this network."""
         return []
 
 
 class Cluster:
-    """The members of one scenario, by number; `cluster[1]` is n1. `flags`: by kind or for "all", and further ones by (kind, number)."""
+    """The members of a test, by number: `cluster[1]` is n1. `flags` maps a kind, "all" or (kind, number) to extra server flags."""
 
     def __init__(self, programs, seed, size=3, kind=None, flags=None, place=None, tls=False, below=None):
         self.programs, self.random = programs, random.Random(seed)
@@ -373,7 +373,7 @@ class Cluster:
             until("%s knows the cluster version" % node.name, lambda: "not_decided" not in node.http("/version")[1], seconds)
 
     def leader(self, seconds=30):
-        """The member that says it leads and that most of the others follow."""
+        """Waits for a member that reports itself as the leader and that a majority of the running members follows."""
         def find():
             seen = {}
             for node in self.running:
@@ -400,7 +400,7 @@ class Cluster:
         return next(n for n in self.running if n.id == member)
 
     def lead(self, node, seconds=20):
-        """Moves leadership there."""
+        """Transfers leadership to `node`."""
         target = until("%s says who it is" % node.name, lambda: node.id, seconds)
 
         def moved():
@@ -412,7 +412,7 @@ class Cluster:
         until("%s leads" % node.name, moved, seconds)
 
     def add(self, number, kind=None, learner=False, via=None, start=True, flags=()):
-        """MemberAdd, as soon as the cluster lets us, and the new member's start."""
+        """Calls MemberAdd until the cluster accepts it, then starts the new member."""
         node = Node(self, number, kind or self.programs.subject)
         via = via or self.running[0]
 
@@ -448,7 +448,7 @@ class Cluster:
         until("%s is healthy" % node.name, lambda: node.http("/health")[0] == 200, 40)
 
     def same(self, revisions=0, seconds=40):
-        """Every running member has the same store, by HashKV at the newest revision and at `revisions` random older ones."""
+        """Expects equal HashKV on all running members, at the latest revision and at `revisions` random older ones."""
         nodes = self.running
 
         def level():
@@ -495,7 +495,7 @@ def as_bytes(value):
 
 
 class Watch:
-    """A watch on a thread of its own; goes on elsewhere from the next revision when its member is gone."""
+    """A watch in a background thread. When its member fails, it resumes on another member from the next revision."""
 
     def __init__(self, nodes, key, range_end=b"", start=1):
         self.nodes, self.key, self.range_end, self.next = nodes, key, range_end, start
@@ -548,7 +548,7 @@ class Watch:
 
 
 class Writer:
-    """One put after another to any member, 1, 2, 3...; knows which were acknowledged and the longest silence."""
+    """Puts increasing numbers through all members in a background thread. Records acknowledged writes and the longest gap between them."""
 
     def __init__(self, nodes, key=b"w/", pause=0.002, seconds=3):
         self.nodes, self.key, self.pause, self.seconds = nodes, key, pause, seconds
@@ -573,7 +573,7 @@ class Writer:
                 self.longest, self.last = max(self.longest, now - self.last), now
             except grpc.RpcError as error:
                 self.failed.append((number, node.name, words(error)))
-            except ValueError:  # The channel was closed under us: the member is being replaced.
+            except ValueError:  # The channel was closed because the member is being replaced.
                 pass
             time.sleep(self.pause)
 

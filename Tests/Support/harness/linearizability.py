@@ -8,7 +8,7 @@ unknown: the operation may have happened at any time after its call, or never.
 
 
 def step(value, kind, argument, result, known):
-    """(fits, new value) of taking the operation when the register holds `value`."""
+    """Applies an operation to a register that holds `value`. Returns whether the recorded result is possible, and the new value."""
     if kind == "write":
         return True, argument
     if kind == "read":
@@ -20,13 +20,14 @@ def step(value, kind, argument, result, known):
 
 
 def check(operations, initial=None):
-    """None when an order exists, else (value, operations): what was there, and what was open, where every order failed.
+    """Returns None if the history is linearizable. Otherwise returns the register's value and the pending operations at the point where
+    every order failed.
 
-    What nobody knows about stays open to the end, and doubles the work. But most of it left no trace, and may as well
-    never have happened: an order without it is an order. Only when there is none it is tried in, what was called last
-    before the place of failure first, until all of it is.
+    An operation with an unknown outcome stays pending forever and doubles the search space. Most of them wrote a value that was never
+    observed, so the search first assumes that they never happened. If that fails, it adds them back, starting with those called last
+    before the point of failure.
     """
-    # A read that nobody saw says nothing.
+    # A read without a response constrains nothing.
     operations = [o for o in operations if not (o[1] is None and o[2] == "read")]
     seen = {o[4] for o in operations if o[2] == "read"} | {o[3][0] for o in operations if o[2] == "swap" and (o[4] or o[1] is None)}
     traceless = [o for o in operations if o[1] is None and (o[3] if o[2] == "write" else o[3][1]) not in seen]
@@ -46,7 +47,7 @@ def check(operations, initial=None):
 
 
 def search(operations, initial):
-    """None when an order exists, else value, operations and moment of the farthest place where every order failed."""
+    """Returns None if a valid order exists. Otherwise returns the value, pending operations and time of the furthest dead end."""
     moments = []
     for index, (call, end, *_) in enumerate(operations):
         moments.append((call, 0, index))
@@ -90,7 +91,7 @@ def search(operations, initial):
             else:
                 at = following[at]
             continue
-        # Somebody must have happened before this return and nobody fits: go back.
+        # An operation must take effect before this return, but none is possible: backtrack.
         if at != end and at > farthest:
             farthest = at
             moment = moments[at - 1][0]
@@ -110,7 +111,7 @@ def search(operations, initial):
 
 
 def _self_test():
-    """The checker finds what is wrong, and only that: run before it is trusted."""
+    """The checker accepts linearizable histories and rejects all others."""
     ok = [
         [(0, 1, "write", 1, None), (2, 3, "read", None, 1)],
         [(0, 5, "write", 1, None), (1, 2, "read", None, None), (3, 4, "read", None, 1)],
@@ -118,9 +119,9 @@ def _self_test():
         [(0, 1, "write", 1, None), (2, None, "swap", (1, 2), None), (9, 10, "read", None, 1)],
         [(0, 1, "write", 1, None), (2, 6, "swap", (1, 2), True), (3, 5, "swap", (1, 3), False), (7, 8, "read", None, 2)],
         [(0, None, "write", 1, None), (1, None, "write", 2, None), (5, 6, "read", None, 2), (7, 8, "read", None, 1)],
-        # A write that only a swap noticed, which failed because of it.
+        # A write with an unknown outcome, observed only through the swap that it made fail.
         [(0, 1, "write", 1, None), (2, None, "write", 2, None), (3, 4, "swap", (1, 3), False), (5, 6, "write", 4, None)],
-        # Very many that nobody noticed.
+        # Many writes with an unknown outcome that were never observed.
         [(n, None, "write", 100 + n, None) for n in range(60)]
         + [(n + 0.1, n + 0.9, "write", n, None) for n in range(60)] + [(60, 61, "read", None, 59)],
     ]

@@ -1,4 +1,4 @@
-"""Shared by the scripts that replay and compare: our messages in Python, a fresh server on the loopback interface, and masks."""
+"""Starts single servers on the loopback interface, compiles our .proto files, and masks fields for comparisons."""
 
 import http.client
 import importlib
@@ -76,7 +76,7 @@ def free_ports(count):
 
 
 def becomes_true(condition, process, seconds=60):
-    """Whether it does before the process ends; what cannot be connected to is not there yet. The only place that looks again."""
+    """Polls `condition`, and returns whether it became true before the process exited. Connection errors count as false."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         try:
@@ -104,7 +104,7 @@ def launch(args, log, **more):
 
 
 class Server:
-    """One fresh member on loopback."""
+    """A new single-member cluster on 127.0.0.1."""
 
     def __init__(self, command, flags):
         self.directory = tempfile.mkdtemp(prefix="covey-replay-")
@@ -154,7 +154,7 @@ class Server:
 
 
 def masked(value, masks):
-    """The decoded message without the dotted paths of `masks`."""
+    """Returns the decoded message without the fields at the dotted paths in `masks`."""
     def drop(node, path):
         if isinstance(node, list):
             for item in node:
@@ -167,5 +167,4 @@ def masked(value, masks):
     value = json.loads(json.dumps(value))
     for mask in masks:
         drop(value, mask.split("."))
-    # Sub-responses of a transaction carry no ids, but nested messages of other kinds may.
     return value
