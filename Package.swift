@@ -297,7 +297,6 @@ let package = Package(
                 "GRPC", "HTTP1", "Host", "Inventory", "InventorySupport", "JSON", "LMDB", "Linux", "MVCC", "Operations", "Planner",
                 "Primitives", "Protobuf", "Recovery", "Telemetry", "TestSupport", "Transport", "YAML", "covey",
             ], data: true),
-        tests("ClusterTests", "Tests/Unit/Cluster", ["TestSupport", "covey", "covey-fuzz"]),
         tests(
             "BackupTests", "Tests/Unit/Backup",
             [

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests with a sanitizer, each in a build folder of its own:  Tests/sanitize.sh [address|thread ...]
+# Runs the tests with a sanitizer, each in its own build directory:  Tests/sanitize.sh [address|thread ...]
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export SWIFT_BACKTRACE=enable=no
@@ -12,7 +12,7 @@ for kind in "$@"; do
     # The thread sanitizer gets locks that it can see: Sources/Base/Linux/Mutex.swift.
     flags=()
     [ "$kind" = thread ] && flags=(-Xswiftc -DTHREAD_SANITIZER)
-    # What measures memory would measure the sanitizer's.
+    # Tests that measure memory are skipped, because they would measure the sanitizer's.
     swift test --sanitize="$kind" --scratch-path ".build/$kind" "${flags[@]}" \
-        --skip '^(ClientTests|ClusterTests|EtcdctlTests|OperationsTests|LintTests)\.|BlackBoxTests|bounded memory'
+        --skip '^(ClientTests|EtcdctlTests|OperationsTests|LintTests)\.|bounded memory'
 done

@@ -3,7 +3,14 @@
 import os
 import time
 
-from adversary import attack, expect, grpc, until, words
+import grpc
+import pytest
+
+from harness.adversary import attack
+from harness.checks import expect
+from harness.cluster import error_text, until
+
+pytestmark = pytest.mark.background
 
 FULL = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
 
@@ -19,15 +26,15 @@ def fill(victim, count, prefix=b"/many/", size=10):
 
 
 @attack(size=3, flags=["--max-txn-ops", "1000", "--election-timeout", "500"], memory_max=400, alone=True)
-def delete_of_many(victim):
+def test_large_delete(victim):
     """A delete that takes longer than the election timeout does not cause an election."""
     leader = victim.cluster.leader()
     fill(victim, 300_000)
     term = leader.status().raftTerm
     began = time.monotonic()
-    answer = leader.call("KV/DeleteRange", key=b"/many/", range_end=b"/many0", seconds=120)
+    response = leader.call("KV/DeleteRange", key=b"/many/", range_end=b"/many0", seconds=120)
     took = time.monotonic() - began
-    expect(answer.deleted == 300_000, "%d keys are deleted" % answer.deleted)
+    expect(response.deleted == 300_000, "%d keys are deleted" % response.deleted)
     applied = leader.status().raftAppliedIndex
     for node in victim.cluster:
         until("%s has applied it" % node.name, lambda: node.status().raftAppliedIndex >= applied, 60)
@@ -38,7 +45,7 @@ def delete_of_many(victim):
 
 
 @attack(flags=["--quota-backend-bytes", str(48 << 20)], refusals=[FULL], memory_max=150)
-def snapshot_not_read(victim):
+def test_unread_snapshot(victim):
     """An unread snapshot makes the store grow, and the quota limits that growth."""
     for number in range(40):
         victim.put(b"large/%d" % number, os.urandom(200_000))
@@ -51,12 +58,12 @@ def snapshot_not_read(victim):
             # Overwrite the same keys with up to ten times the quota, compacting old revisions.
             while written < 480 << 20:
                 for number in range(40):
-                    answer = victim.put(b"large/%d" % number, os.urandom(200_000), seconds=30)
+                    response = victim.put(b"large/%d" % number, os.urandom(200_000), seconds=30)
                     written += 200_000
-                victim.call("KV/Compact", revision=answer.header.revision, physical=True, seconds=30)
+                victim.call("KV/Compact", revision=response.header.revision, physical=True, seconds=30)
             raise AssertionError
         except grpc.RpcError as error:
-            expect(words(error) == FULL, "the quota ends it, not %s" % words(error))
+            expect(error_text(error) == FULL, "the quota ends it, not %s" % error_text(error))
         except AssertionError:
             expect(False, "the quota ends it before ten times as much is written")
         size = victim.node.metric("etcd_mvcc_db_total_size_in_bytes")

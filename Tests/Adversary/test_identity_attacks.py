@@ -1,11 +1,18 @@
 """Attacks on certificate identities."""
 
-from adversary import CLIENT_PORT, attack, expect, grpc, words
+import grpc
+import pytest
+
+from harness.adversary import attack
+from harness.checks import expect
+from harness.cluster import CLIENT_PORT, error_text
+
+pytestmark = pytest.mark.background
 
 
 # A put that is in flight when authentication is enabled has no user and is rejected, as in etcd.
 @attack(tls=True, refusals=["user name is empty"])
-def a_host_is_no_user(victim):
+def test_host_certificate_is_not_a_user(victim):
     """A certificate issued by a host's intermediate CA cannot authenticate as the user root."""
     certificates, target = victim.cluster.certificates, "%s:%d" % (victim.host, CLIENT_PORT)
     # A host's intermediate CA is constrained to this organizational unit (Certificate.hostUnit); the root CA is not.
@@ -15,18 +22,18 @@ def a_host_is_no_user(victim):
         victim.call("Auth/UserAdd", name=name, options={"no_password": True})
         victim.call("Auth/UserGrantRole", user=name, role="root")
     victim.call("Auth/AuthEnable")
-    request, answer = victim.cluster.programs.methods["/etcdserverpb.Auth/UserList"]
+    request, response = victim.cluster.env.methods["/etcdserverpb.Auth/UserList"]
 
     def users(name):
         with certificates.channel(target, [], name) as channel:
-            ask = channel.unary_unary(
-                "/etcdserverpb.Auth/UserList", request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
-            return list(ask(request(), timeout=10).users)
+            call = channel.unary_unary(
+                "/etcdserverpb.Auth/UserList", request_serializer=request.SerializeToString, response_deserializer=response.FromString)
+            return list(call(request(), timeout=10).users)
     try:
         expect(sorted(users("genuine")) == ["client", "root"], "a certificate named root is the user root")
         try:
-            expect(False, "a host named root is told nothing; it was told %s" % users("forged"))
+            expect(False, "a host certificate named root must be rejected, but it could read %s" % users("forged"))
         except grpc.RpcError as error:
-            return words(error)
+            return error_text(error)
     finally:
         victim.call("Auth/AuthDisable")

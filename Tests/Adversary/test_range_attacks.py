@@ -2,7 +2,12 @@
 
 import struct
 
-from adversary import attack, expect
+import pytest
+
+from harness.adversary import attack
+from harness.checks import expect
+
+pytestmark = pytest.mark.background
 
 DESCEND, BY_REVISION = 2, 3
 
@@ -17,7 +22,7 @@ def fill(victim, megabytes):
         victim.call("KV/Txn", message=request, seconds=60)
 
 
-def ask(victim, connection, count, **fields):
+def request_ranges(victim, connection, count, **fields):
     """Requests all keys `count` times, without extending the initial flow-control window of 64 kB."""
     request = victim.node.type("KV/Range")(key=b"list/", range_end=b"list0", **fields).SerializeToString()
     for _ in range(count):
@@ -26,13 +31,13 @@ def ask(victim, connection, count, **fields):
 
 
 @attack(memory_max=150)
-def unread_lists(victim):
+def test_unread_ranges(victim):
     """An unread range response uses some tens of kilobytes, regardless of its length."""
     fill(victim, 10)
-    victim.forget_peak()
+    victim.reset_peak()
     connections = [victim.http2() for _ in range(10)]
     for connection in connections:
-        ask(victim, connection, 40)
+        request_ranges(victim, connection, 40)
     for connection in connections:
         got = 0
         while got < 65535:
@@ -45,13 +50,13 @@ def unread_lists(victim):
 
 
 @attack(memory_max=400)
-def sorted_lists(victim):
+def test_sorted_ranges(victim):
     """Sorted ranges share a memory budget, and requests that exceed it are rejected."""
     fill(victim, 50)
-    victim.forget_peak()
+    victim.reset_peak()
     connections, refused = [victim.http2() for _ in range(10)], 0
     for connection in connections:
-        ask(victim, connection, 40, sort_order=DESCEND, sort_target=BY_REVISION)
+        request_ranges(victim, connection, 40, sort_order=DESCEND, sort_target=BY_REVISION)
     for connection in connections:
         # The headers of a response arrive once it is sorted.
         begun = set()
@@ -63,16 +68,16 @@ def sorted_lists(victim):
                 refused += flags & connection.END_STREAM
     for connection in connections:
         connection.socket.close()
-    expect(refused < 400, "some are answered")
+    expect(refused < 400, "some are served")
     return "of 400 sorted lists of 50,000 keys %d were refused" % refused
 
 
 @attack(memory_max=100)
-def a_list_that_holds_up_a_compaction(victim):
+def test_stalled_range_does_not_block_compaction(victim):
     """A compaction waits for active readers, but not indefinitely for a stalled one."""
     fill(victim, 4)
     with victim.http2() as connection:
-        ask(victim, connection, 1)
+        request_ranges(victim, connection, 1)
         body = b""
         while not body:
             kind, _, _, payload = connection.read()

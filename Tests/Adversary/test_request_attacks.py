@@ -2,7 +2,14 @@
 
 import itertools
 
-from adversary import attack, expect, grpc, until, words
+import grpc
+import pytest
+
+from harness.adversary import attack
+from harness.checks import expect
+from harness.cluster import error_text, until
+
+pytestmark = pytest.mark.background
 
 
 def refused(call, *arguments, **fields):
@@ -10,7 +17,7 @@ def refused(call, *arguments, **fields):
     try:
         call(*arguments, **fields)
     except grpc.RpcError as error:
-        return words(error)
+        return error_text(error)
     expect(False, "it is refused")
 
 
@@ -20,7 +27,7 @@ def raw(victim, method, body, seconds=10, metadata=()):
     try:
         return len(call(body, timeout=seconds, metadata=metadata))
     except grpc.RpcError as error:
-        return words(error)
+        return error_text(error)
 
 
 def authenticated(victim):
@@ -35,7 +42,7 @@ def authenticated(victim):
 
 
 @attack(size=3)
-def unreadable_requests(victim):
+def test_malformed_requests(victim):
     """Malformed requests are rejected, or are applied identically by every member."""
     taken = 0
     for service, methods in {
@@ -49,7 +56,7 @@ def unreadable_requests(victim):
 
 
 @attack()
-def nested_transactions(victim):
+def test_nested_transactions(victim):
     """The nesting depth of transactions is bounded, however many operations are allowed."""
     deep = b""
     while len(deep) < 200_000:
@@ -58,8 +65,8 @@ def nested_transactions(victim):
             while length > 127:
                 size, length = size + bytes([length % 128 + 128]), length // 128
             deep = field + size + bytes([length]) + deep
-    answer = raw(victim, "/etcdserverpb.KV/Txn", deep)
-    expect("too many operations" in str(answer), "it is refused: %s" % answer)
+    response = raw(victim, "/etcdserverpb.KV/Txn", deep)
+    expect("too many operations" in str(response), "it is refused: %s" % response)
     return "%d bytes" % len(deep)
 
 
@@ -67,7 +74,7 @@ NOBODY = ("user name is empty",)
 
 
 @attack(refusals=NOBODY, flags=["--quota-backend-bytes", "1000000", "--bcrypt-cost", "4"])
-def strangers(victim):
+def test_unauthenticated_clients(victim):
     """With authentication on, an unauthenticated client cannot renew a lease, raise an alarm or read cluster state."""
     root, user = authenticated(victim)
     lease = victim.call("Lease/LeaseGrant", TTL=2, metadata=root).ID
@@ -98,31 +105,31 @@ def strangers(victim):
 
 
 @attack(refusals=NOBODY, flags=["--bcrypt-cost", "12"])
-def logins(victim):
+def test_password_guessing(victim):
     """Password guessing does not delay valid logins, and uses no CPU time after the attacker has disconnected."""
     root, _ = authenticated(victim)
     guess = victim.node.type("Auth/Authenticate")(name="root", password="wrong").SerializeToString()
-    with victim.http2() as stranger:
+    with victim.http2() as attacker:
         for _ in range(500):
-            stream = stranger.open("/etcdserverpb.Auth/Authenticate")
-            stranger.send(stranger.DATA, stranger.END_STREAM, stream, stranger.message(guess))
+            stream = attacker.open("/etcdserverpb.Auth/Authenticate")
+            attacker.send(attacker.DATA, attacker.END_STREAM, stream, attacker.message(guess))
         token = victim.call("Auth/Authenticate", name="u", password="u", seconds=60).token
-        stranger.socket.setblocking(False)
-        answered = 0
+        attacker.socket.setblocking(False)
+        responded = 0
         try:
             while True:
-                answered += stranger.read()[0] == stranger.HEADERS
+                responded += attacker.read()[0] == attacker.HEADERS
         except BlockingIOError:
             pass
-    expect(token and answered < 100, "a user's turn comes long before the end of 500 guesses: after %d" % answered)
-    before = victim.processor()
+    expect(token and responded < 100, "a valid login is served long before the last of 500 guesses: after %d" % responded)
+    before = victim.cpu_time()
     victim.call("Auth/Authenticate", name="u", password="u", seconds=60)
     victim.call("Auth/AuthDisable", metadata=root)
-    return "answered after %d of 500 guesses, the next one for %.1f s of processor time" % (answered, victim.processor() - before)
+    return "served after %d of 500 guesses, the next one for %.1f s of CPU time" % (responded, victim.cpu_time() - before)
 
 
 @attack(refusals=NOBODY, flags=["--bcrypt-cost", "4"])
-def permissions_that_go(victim):
+def test_watches_end_with_their_permission(victim):
     """A watch is canceled when its permission is revoked, when its user is deleted, and when authentication is enabled."""
     def watch(key, metadata=()):
         create = victim.node.type("Watch/Watch")(create_request={"key": key})
@@ -131,8 +138,8 @@ def permissions_that_go(victim):
         return stream
 
     def end(stream, text):
-        answer = next(stream)
-        expect(answer.canceled and text in answer.cancel_reason, "it is cancelled for %s: %s" % (text, answer))
+        response = next(stream)
+        expect(response.canceled and text in response.cancel_reason, "it is cancelled for %s: %s" % (text, response))
     everybody = watch(b"u/1")
     root, user = authenticated(victim)
     end(everybody, "user name is empty")

@@ -2,7 +2,7 @@
 # Builds a fuzz target with libFuzzer and the address sanitizer and runs it.
 #   Tests/Fuzz/run.sh [wire|peers|cluster|all, default all] [seconds for each, default 60] [more libFuzzer options]
 # A finding is left in fuzz-corpus/ as crash-*; run the binary with that file to reproduce it. `cluster` sends random requests to
-# three members of the release program (cluster.py); its seed repeats them.
+# three members of the release binary (test_cluster_fuzzing.py); `--seed=N` repeats them.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../.." && pwd)
@@ -17,7 +17,8 @@ seconds=${1:-60}
 [ $# -gt 0 ] && shift
 if [ "$target" = cluster ]; then
     # Half of the time with authentication.
-    exec "$root/.deps/venv/bin/python" "$here/cluster.py" --seconds "$(((seconds + 1) / 2))" "$@"
+    exec "$root/.deps/venv/bin/pytest" -sv "$here/test_cluster_fuzzing.py" --fuzzer="$root/.build/release/covey-fuzz" --seed=random \
+        --seconds="$(((seconds + 1) / 2))" "$@"
 fi
 case $target in
 wire) file=FuzzWire.swift modules='Base/Primitives Base/Protobuf Base/JSON Base/Zlib Net/GRPC Net/HTTP2' ;;
@@ -31,7 +32,7 @@ build=$root/.build/fuzz
 corpus=$root/fuzz-corpus
 mkdir -p "$build/$target" "$corpus/$target"
 export SWIFT_BACKTRACE=enable=no
-# Module by module, as the product has them, so that names may be the same in two of them.
+# Compiles each module separately, as the package does, because two modules may use the same name.
 compile() {
     name=$1
     shift
@@ -41,10 +42,10 @@ compile() {
 }
 objects=
 for module in $modules; do
-    folder=$root/Sources/$module
+    directory=$root/Sources/$module
     name=$(basename "$module")
-    # The client's side of HTTP/2 is nghttp2's. (What grep's exit says of -L differs between its versions.)
-    grep -rL --include='*.swift' '^import CNghttp2' "$folder" > "$build/$target/sources" || [ -s "$build/$target/sources" ]
+    # Leave out the HTTP/2 client, which uses nghttp2. The exit status of grep -L differs between versions.
+    grep -rL --include='*.swift' '^import CNghttp2' "$directory" > "$build/$target/sources" || [ -s "$build/$target/sources" ]
     # shellcheck disable=SC2046
     compile "$name" -emit-module -emit-module-path "$build/$target/$name.swiftmodule" -c -o "$build/$target/$name.o" \
         $(cat "$build/$target/sources")

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Corrupts stores in the older format without record checksums. The compact-hash check must identify the corrupt member, and the
 CORRUPT alarm must stop writes. For stores with checksums, see test_bit_rot.py."""
 
@@ -6,17 +5,18 @@ import os
 
 import grpc
 
-from cluster import expect, scenario_main, until, words
-from mixed import removed
+from harness.checks import expect
+from harness.cluster import error_text, until
+from harness.mixed import try_remove
 
 CORRUPT = 2
 FLAGS = {"covey": ["--feature-gates", "CompactHashCheck=true", "--compact-hash-check-time", "300ms"]}
-ALIKE, PARTLY = "successfully checked hash on whole cluster", "successfully checked hash in part of the cluster"
+ALL_MATCH, SOME_MATCH = "successfully checked hash on whole cluster", "successfully checked hash in part of the cluster"
 
 
-def older(stage, *values, **options):
+def cluster_without_checksums(scenario, *values, **options):
     """Starts a cluster whose data directories have the format without checksums."""
-    c = stage.unstarted(*values, **options)
+    c = scenario.unstarted(*values, **options)
     for node in c:
         if node.kind == "covey":
             os.makedirs(os.path.join(node.data, "member"), mode=0o700)
@@ -28,9 +28,9 @@ def older(stage, *values, **options):
 def damage(node, old, new):
     """Replaces bytes in the store files of a stopped member."""
     expect(len(old) == len(new), "the same length")
-    folder, found = os.path.join(node.data, "member", "store"), 0
-    for name in os.listdir(folder):
-        path = os.path.join(folder, name)
+    directory, found = os.path.join(node.data, "member", "store"), 0
+    for name in os.listdir(directory):
+        path = os.path.join(directory, name)
         with open(path, "rb") as file:
             data = file.read()
         found += data.count(old)
@@ -40,7 +40,7 @@ def damage(node, old, new):
     expect(found, "%r is in the store of %s" % (old, node.name))
 
 
-def damaged(c, victims):
+def restart_with_damage(c, victims):
     """Restarts each victim with a different corrupt value of the key k7."""
     for number, node in enumerate(victims):
         expect(node.stop() in (0, -15), "%s stops" % node.name)
@@ -51,7 +51,7 @@ def damaged(c, victims):
         expect(node.get("k7") == b"the vxlue 0%d" % number, "%s serves what is on its disk" % node.name)
 
 
-def filled(c):
+def fill(c):
     for number in range(20):
         c[1].put("k%d" % number, "the value %02d" % number)
     c[1].put("k3", "written again")
@@ -62,17 +62,17 @@ def compact(c):
     """Compacts up to the revision before the latest. Retries, because a leader change can lose the response."""
     revision = until("a revision", lambda: c.leader().call("KV/Range", key=b"k").header.revision) - 1
 
-    def ask():
+    def attempt():
         try:
             c.leader().call("KV/Compact", revision=revision, physical=True)
         except grpc.RpcError as error:
-            return any(text in words(error) for text in ("has been compacted", "corrupt cluster"))
+            return any(text in error_text(error) for text in ("has been compacted", "corrupt cluster"))
         return True
-    until("compacted", ask)
+    until("compacted", attempt)
     return revision
 
 
-def said(node, text, revision):
+def has_logged(node, text, revision):
     """Returns whether the node's log has a line with `text` about this revision."""
     return any(text in line and '"revision":"%d"' % revision in line for line in node.log().split("\n"))
 
@@ -81,7 +81,7 @@ def alarms(node):
     return sorted((a.memberID, a.alarm) for a in node.call("Maintenance/Alarm").alarms)
 
 
-def restricted(c):
+def expect_corrupt_alarm(c):
     """Expects etcd's behavior under the CORRUPT alarm: writes fail, reads succeed, and /health names the alarm."""
     for node in c:
         for method, fields in (
@@ -93,12 +93,12 @@ def restricted(c):
         expect(status == 503 and "ALARM CORRUPT" in body, "health: %d %s" % (status, body))
 
 
-def healthy_members_agree(stage):
-    c = older(stage, 3, flags=FLAGS)
-    filled(c)
+def test_healthy_members_agree(scenario):
+    c = cluster_without_checksums(scenario, 3, flags=FLAGS)
+    fill(c)
     for _ in range(3):
         revision = compact(c)
-        until("the leader found all alike", lambda: said(c.leader(), ALIKE, revision))
+        until("the leader found all alike", lambda: has_logged(c.leader(), ALL_MATCH, revision))
         c[2].put("more", "1")
         c[3].call("KV/DeleteRange", key=b"k1")
         c[3].put("k1", "the value 01")
@@ -115,26 +115,26 @@ def healthy_members_agree(stage):
     one.kill()
     until("a change", lambda: c.leader().put("while", "one is away", seconds=3))
     revision = compact(c)
-    until("the rest is compared", lambda: said(c.leader(), PARTLY, revision))
+    until("the rest is compared", lambda: has_logged(c.leader(), SOME_MATCH, revision))
     one.start()
     c.ready()
-    until("all are compared", lambda: said(c.leader(), ALIKE, revision))
+    until("all are compared", lambda: has_logged(c.leader(), ALL_MATCH, revision))
     expect(alarms(c[1]) == [], "still no alarm")
 
 
-def corrupt_follower(stage):
-    c = older(stage, 3, flags=FLAGS)
-    filled(c)
+def test_corrupt_follower(scenario):
+    c = cluster_without_checksums(scenario, 3, flags=FLAGS)
+    fill(c)
     victim = c.followers()[0]
     member = victim.id
-    damaged(c, [victim])
+    restart_with_damage(c, [victim])
     compact(c)
     until("the alarm names %s" % victim.name, lambda: alarms(c[1]) == [(member, CORRUPT)])
-    restricted(c)
+    expect_corrupt_alarm(c)
     expect("Detected compaction hash mismatch" in c.leader().log(), "the leader's log says why")
     # Recovery: remove the corrupt member, disarm the alarm, and add a replacement.
     via = next(n for n in c if n is not victim)
-    until("it may be removed", lambda: removed(via, member), 30, 0.2)
+    until("it may be removed", lambda: try_remove(via, member), 30, 0.2)
     victim.ended(30)
     c.forget(victim)
     via.call("Maintenance/Alarm", action=2, memberID=member, alarm=CORRUPT)
@@ -145,47 +145,47 @@ def corrupt_follower(stage):
     expect(alarms(via) == [], "and nobody complains")
 
 
-def corrupt_leader(stage):
-    c = older(stage, 3, flags=FLAGS)
-    filled(c)
+def test_corrupt_leader(scenario):
+    c = cluster_without_checksums(scenario, 3, flags=FLAGS)
+    fill(c)
     victim = c.followers()[0]
-    damaged(c, [victim])
+    restart_with_damage(c, [victim])
     c.lead(victim)
     compact(c)
     until("the leader accuses itself", lambda: alarms(c[1]) == [(victim.id, CORRUPT)])
-    restricted(c)
+    expect_corrupt_alarm(c)
 
 
-def nobody_knows_who(stage):
-    c = older(stage, 3, flags=FLAGS)
-    filled(c)
-    damaged(c, c.followers())
+def test_two_corrupt_members_raise_a_cluster_wide_alarm(scenario):
+    c = cluster_without_checksums(scenario, 3, flags=FLAGS)
+    fill(c)
+    restart_with_damage(c, c.followers())
     compact(c)
     until("everybody is suspected", lambda: alarms(c[1]) == [(0, CORRUPT)])
-    restricted(c)
+    expect_corrupt_alarm(c)
 
 
-def real_members_are_passed_over(stage):
+def test_old_etcd_members_are_not_compared(scenario):
     """etcd 3.5.1 predates the check. It responds that the revision is compacted, so it has no vote."""
-    c = older(stage, kind=["covey", "covey", "etcd35"], flags=FLAGS)
-    filled(c)
+    c = cluster_without_checksums(scenario, kind=["covey", "covey", "etcd35"], flags=FLAGS)
+    fill(c)
     c.lead(c[1])
     compact(c)
-    until("what can be compared is alike", lambda: PARTLY in c[1].log())
+    until("what can be compared is alike", lambda: SOME_MATCH in c[1].log())
     expect(alarms(c[3]) == [], "no alarm")
-    damaged(c, [c[2]])
+    restart_with_damage(c, [c[2]])
     c.lead(c[1])
     c[3].put("more", "1")
     compact(c)
     # The two comparable members disagree, so there is no majority.
     until("the cluster is suspected", lambda: alarms(c[3]) == [(0, CORRUPT)])
-    restricted(c)
+    expect_corrupt_alarm(c)
 
 
-def the_majority_decides_at_start(stage):
+def test_the_majority_decides_at_start(scenario):
     """The member with different data is already running when the healthy ones start. They must not exit because of it."""
-    c = older(stage, 3, flags={"covey": ["--feature-gates", "InitialCorruptCheck=true"]})
-    filled(c)
+    c = cluster_without_checksums(scenario, 3, flags={"covey": ["--feature-gates", "InitialCorruptCheck=true"]})
+    fill(c)
     for node in c:
         expect(node.stop() in (0, -15), "%s stops" % node.name)
     damage(c[1], b"the value 07", b"the vxlue 07")
@@ -199,19 +199,13 @@ def the_majority_decides_at_start(stage):
     expect([n.get("k7") for n in c.running] == [b"the value 07"] * 2, "the majority serves")
 
 
-def the_periodic_check_does_not_trust_the_leader(stage):
-    c = older(stage, 3)
-    filled(c)
+def test_the_periodic_check_does_not_trust_the_leader(scenario):
+    c = cluster_without_checksums(scenario, 3)
+    fill(c)
     victim = c.followers()[0]
-    damaged(c, [victim])
+    restart_with_damage(c, [victim])
     victim.stop()
     victim.start(flags=["--corrupt-check-time", "300ms"])
     c.ready()
     c.lead(victim)
     until("the leader accuses itself", lambda: alarms(c[1]) == [(victim.id, CORRUPT)])
-
-
-if __name__ == "__main__":
-    scenario_main([
-        healthy_members_agree, corrupt_follower, corrupt_leader, nobody_knows_who, real_members_are_passed_over,
-        the_majority_decides_at_start, the_periodic_check_does_not_trust_the_leader])

@@ -6,21 +6,22 @@ equal the acknowledged increments, or one more if a response was lost. The revis
 another restart.
 """
 
-import argparse
 import os
 import random
 import shlex
-import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
 
 import grpc
+import pytest
 
-from peers import UNLIMITED, Server, compile_protos, free_port
+from harness.addresses import free_port
+from harness.server import UNLIMITED, Server
+
+pytestmark = pytest.mark.background
 
 KV = "/etcdserverpb.KV/"
 
@@ -97,10 +98,10 @@ class Writer(threading.Thread):
                 p = request.success.add().request_put
                 p.key, p.value = b"count/%d" % self.number, b"%d" % (me["count"] + 1)
                 me["pending"] = True
-                answer = self.methods[KV + "Txn"][1]()
-                answer.ParseFromString(txn(request.SerializeToString(), timeout=20))
+                response = self.methods[KV + "Txn"][1]()
+                response.ParseFromString(txn(request.SerializeToString(), timeout=20))
                 me["pending"] = False
-                if not answer.succeeded:
+                if not response.succeeded:
                     self.problem = "counter %d was not %d" % (self.number, me["count"])
                     return
                 me["count"] += 1
@@ -119,16 +120,16 @@ class Crash:
 
     def call(self, method, request):
         with grpc.insecure_channel("127.0.0.1:%d" % self.member.client, options=UNLIMITED) as channel:
-            answer = self.methods[method][1]()
-            answer.ParseFromString(channel.unary_unary(method)(request.SerializeToString(), timeout=30))
-            return answer
+            response = self.methods[method][1]()
+            response.ParseFromString(channel.unary_unary(method)(request.SerializeToString(), timeout=30))
+            return response
 
     def value(self, key):
         request = self.methods[KV + "Range"][0]()
         request.key = key
-        answer = self.call(KV + "Range", request)
-        self.seen_revision = answer.header.revision
-        return int(answer.kvs[0].value) if answer.kvs else 0
+        response = self.call(KV + "Range", request)
+        self.seen_revision = response.header.revision
+        return int(response.kvs[0].value) if response.kvs else 0
 
     def check(self):
         """Returns the inconsistencies in the store after a restart."""
@@ -207,28 +208,21 @@ class Crash:
                 self.member.wait_ready()
 
 
-def main():
-    p = argparse.ArgumentParser()
-    p.add_argument("--server", required=True)
-    p.add_argument("--protos", required=True)
-    p.add_argument("--kills", type=int, default=50)
-    p.add_argument("--writers", type=int, default=4)
-    p.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    p.add_argument("--failpoints", default="")
-    a = p.parse_args()
-    print("seed %d, %d kills" % (a.seed, a.kills), flush=True)
-    with tempfile.TemporaryDirectory() as out:
-        crash = Crash(a.server, compile_protos(a.protos, out), a.seed, a.writers)
-        try:
-            crash.run(a.kills, [f for f in a.failpoints.split(",") if f])
-        finally:
-            if crash.member.process:
-                crash.member.kill()
-            if not crash.failed:
-                shutil.rmtree(crash.member.directory, ignore_errors=True)
-    print("%d passed, %d failed" % (crash.passed, crash.failed))
-    sys.exit(1 if crash.failed else 0)
+FAILPOINTS = [
+    "log.write=exit@30", "log.written=exit@25", "log.sync=exit@20", "log.synced=exit@40", "store.commit=exit@3",
+    "store.written=exit@2", "store.committed=exit@4", "snap.save=exit", "snap.rename=exit"]
 
 
-if __name__ == "__main__":
-    main()
+def expect_recovery(env, options, kills, failpoints):
+    crash = Crash(env.server, env.methods, options.seed, writers=4)
+    crash.run(options.kills or kills, failpoints)
+    assert crash.failed == 0, "%d restarts failed and %d passed; see the output" % (crash.failed, crash.passed)
+
+
+def test_acknowledged_writes_survive_kills(env, options):
+    expect_recovery(env, options, 20, [])
+
+
+def test_acknowledged_writes_survive_failpoints(env, options):
+    """Every second time, the server exits inside a write, a sync or a commit."""
+    expect_recovery(env, options, 28, FAILPOINTS)

@@ -1,16 +1,16 @@
-#!/usr/bin/env python3
 """Checks that a data directory belongs to one member, and that a member detects when its data was rolled back to an old copy."""
 
 import os
 import re
 import shutil
 
-from cluster import expect, scenario_main, until
+from harness.checks import expect
+from harness.cluster import until
 
 # EX_CONFIG of sysexits.h. systemd does not restart a member that exits with it.
-FOREIGN = 78
-SILENT = "member is fenced because it lost acknowledged data"
-SPEAKS = "member has caught up and is no longer fenced"
+EX_CONFIG = 78
+FENCED = "member is fenced because it lost acknowledged data"
+UNFENCED = "member has caught up and is no longer fenced"
 DIVERGED = "the leader lacks entries that this member has committed"
 
 
@@ -21,8 +21,8 @@ def exchange(one, other):
     os.rename(aside, other.data)
 
 
-def swapped_directories(stage):
-    c = stage.cluster(3)
+def test_swapped_directories(scenario):
+    c = scenario.cluster(3)
     c[1].put("a", "1")
     ids = {n: n.id for n in c}
     for node in (c[1], c[2]):
@@ -30,10 +30,10 @@ def swapped_directories(stage):
     exchange(c[1], c[2])
     for node, owner in ((c[1], c[2]), (c[2], c[1])):
         node.start()
-        expect(node.ended() == FOREIGN, "%s ended with %s" % (node.name, node.process.returncode))
-        said = node.log().rsplit("----", 1)[1]
+        expect(node.ended() == EX_CONFIG, "%s ended with %s" % (node.name, node.process.returncode))
+        output = node.log().rsplit("----", 1)[1]
         for word in (owner.name, "%x" % ids[owner], owner.peer_url, node.peer_url):
-            expect(word in said, "%s does not name %s: %s" % (node.name, word, said[-1500:]))
+            expect(word in output, "%s does not name %s: %s" % (node.name, word, output[-1500:]))
     exchange(c[1], c[2])
     for node in (c[1], c[2]):
         node.start()
@@ -41,9 +41,9 @@ def swapped_directories(stage):
     expect({n: n.id for n in c} == ids and c[2].get("a") == b"1", "each has its own again")
 
 
-def renamed_members(stage):
+def test_renamed_members(scenario):
     """As in etcd, a member may change its name, or move to an address that no other member uses."""
-    c = stage.cluster(3)
+    c = scenario.cluster(3)
     node, id = c[1], c[1].id
     node.stop()
     node.name = "other"
@@ -59,13 +59,13 @@ def read(path):
         return file.read()
 
 
-def put_back(node, copy):
+def roll_back(node, copy):
     """Rolls the data directory back, like a file-level restore or a VM snapshot."""
     shutil.rmtree(node.data)
     shutil.copytree(copy, node.data)
 
 
-def copied(node):
+def copy_data(node):
     copy = node.data + ".copy"
     node.stop()
     shutil.copytree(node.data, copy)
@@ -73,13 +73,13 @@ def copied(node):
     return copy
 
 
-def old_copy(stage):
+def test_rolled_back_member_does_not_vote(scenario):
     """Two of three members have acknowledged writes. One of them is rolled back and the other is down. The rolled-back member must not
     help to elect the third, which lacks the writes."""
-    c = stage.cluster(3, flags={"covey": ["--ack-watermark-file", "promises"]})
+    c = scenario.cluster(3, flags={"covey": ["--ack-watermark-file", "promises"]})
     leader = c.leader()
     old, behind = [n for n in c if n is not leader]
-    copy = copied(old)
+    copy = copy_data(old)
     c.ready()
     c.lead(leader)
     behind.stop()
@@ -89,15 +89,15 @@ def old_copy(stage):
         leader.put("k%d" % number, number)
     old.kill()
     leader.kill()
-    put_back(old, copy)
+    roll_back(old, copy)
     old.start()
     behind.start()
-    until("it says that it is silent, or there is a leader", lambda: SILENT in old.log() or old.status().leader)
+    until("it logs that it is fenced, or there is a leader", lambda: FENCED in old.log() or old.status().leader)
     leader.start()
     c.ready()
     for number in range(count):
         expect(old.get("k%d" % number) == b"%d" % number, "k%d was acknowledged and is gone" % number)
-    until("it takes part again", lambda: SPEAKS in old.log())
+    until("it takes part again", lambda: UNFENCED in old.log())
     # Its vote counts again: the two other members continue without the leader.
     leader.kill()
     until("the others go on", lambda: behind.put("after", "1"))
@@ -106,18 +106,22 @@ def old_copy(stage):
     c.same(3)
 
 
-def old_copy_among_real_members(stage):
+def test_rolled_back_follower_among_etcd_members(scenario):
     """etcd leaders do not support Covey's rollback query, and their heartbeats refer to entries that the member has lost."""
-    return old_copy_under_a_leader(stage, kind=["covey", "etcd35", "etcd35"])
+    roll_back_a_follower(scenario, kind=["covey", "etcd35", "etcd35"])
 
 
-def old_copy_under_a_leader(stage, kind=None):
+def test_rolled_back_follower_catches_up(scenario):
     """The leader assumes that the member has entries that it has lost. The member reports that, and the leader resends them."""
-    c = stage.cluster(3, kind=kind)
+    roll_back_a_follower(scenario)
+
+
+def roll_back_a_follower(scenario, kind=None):
+    c = scenario.cluster(3, kind=kind)
     if kind:
         c.lead(c[2])
     old = next(n for n in c.followers() if n.kind == "covey")
-    copy = copied(old)
+    copy = copy_data(old)
     c.ready()
     leader = c.leader()
     expect(leader is not old, "it follows")
@@ -125,7 +129,7 @@ def old_copy_under_a_leader(stage, kind=None):
         leader.put("k%d" % number, number)
     until("it has all", lambda: old.get("k49", serializable=True) == b"49")
     old.kill()
-    put_back(old, copy)
+    roll_back(old, copy)
     old.start()
     c.ready()
     until("it has all again", lambda: old.get("k49", serializable=True) == b"49")
@@ -133,23 +137,23 @@ def old_copy_under_a_leader(stage, kind=None):
     c.same(3)
 
 
-def old_copy_of_an_only_voter(stage):
+def test_rolled_back_single_voter(scenario):
     """No other member has the lost entries. The member exits and logs the command that accepts the loss."""
-    c = stage.cluster(1, flags={"covey": ["--ack-watermark-file", "promises"]})
+    c = scenario.cluster(1, flags={"covey": ["--ack-watermark-file", "promises"]})
     node = c[1]
-    copy = copied(node)
+    copy = copy_data(node)
     c.ready()
     node.put("a", "1")
     # The ack watermark is saved at each heartbeat.
-    promises = os.path.join(node.directory, "promises")
-    until("what it acknowledged is noted", lambda before=read(promises): read(promises) != before or node.put("a", "2") and False)
+    watermark_file = os.path.join(node.directory, "promises")
+    until("what it acknowledged is noted", lambda before=read(watermark_file): read(watermark_file) != before or node.put("a", "2") and False)
     node.kill()
-    put_back(node, copy)
+    roll_back(node, copy)
     node.start()
-    expect(node.ended() == FOREIGN and SILENT in node.log(), "it ended with %s" % node.process.returncode)
-    way = re.search(r"rm -f ([^\"]+)", node.log())
-    expect(way, "it does not say how to go on")
-    for path in way[1].split():
+    expect(node.ended() == EX_CONFIG and FENCED in node.log(), "it ended with %s" % node.process.returncode)
+    remedy = re.search(r"rm -f ([^\"]+)", node.log())
+    expect(remedy, "it does not say how to go on")
+    for path in remedy[1].split():
         path = os.path.join(node.directory, path)
         if os.path.exists(path):
             os.unlink(path)
@@ -158,10 +162,10 @@ def old_copy_of_an_only_voter(stage):
     expect(node.get("a") is None, "what the copy has")
 
 
-def rolled_back_majority(stage, flags=(), padding=b""):
+def roll_back_a_majority(scenario, flags=(), padding=b""):
     """Two members are rolled back together with their ack watermarks, reuse the third one's term and change leader. The third must not
     append their history to its own, even after a restart."""
-    c = stage.cluster(3, flags={"all": list(flags)})
+    c = scenario.cluster(3, flags={"all": list(flags)})
     c.lead(c[1])
     c[1].put("k", "old")
     c.same()
@@ -194,11 +198,10 @@ def rolled_back_majority(stage, flags=(), padding=b""):
         c[3].stop()
 
 
-def rolled_back_majority_behind_a_snapshot(stage):
+def test_rolled_back_majority(scenario):
+    roll_back_a_majority(scenario)
+
+
+def test_rolled_back_majority_behind_a_snapshot(scenario):
     """The leader's first append ends before the third member's log begins, so nothing in it can be compared."""
-    rolled_back_majority(stage, ["--snapshot-count", "40"], b"v" * 100000)
-
-
-if __name__ == "__main__":
-    scenario_main([swapped_directories, renamed_members, old_copy, old_copy_under_a_leader, old_copy_among_real_members,
-        old_copy_of_an_only_voter, rolled_back_majority, rolled_back_majority_behind_a_snapshot])
+    roll_back_a_majority(scenario, ["--snapshot-count", "40"], b"v" * 100000)

@@ -4,25 +4,25 @@ Operations: puts, deletes, ranges with every option, nested transactions, leases
 stay open throughout, and their events are compared in order. `--seed` and `--operations` reproduce a run.
 """
 
-import argparse
+import contextlib
 import queue
 import random
-import re
-import subprocess
-import sys
-import tempfile
 import threading
 
 import grpc
-
-from peers import ALWAYS_MASKED, UNLIMITED, Server, compile_protos, masked
+import pytest
 from google.protobuf import json_format
+
+from harness import cleanup
+from harness.server import ALWAYS_MASKED, UNLIMITED, Server, masked
+
+pytestmark = pytest.mark.background
 
 KV, LEASE, AUTH = "/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb.Auth/"
 MAINTENANCE = "/etcdserverpb.Maintenance/"
 
 
-class EndOfServer(Exception):
+class ServerExited(Exception):
     """One of the servers has exited, so the comparison cannot continue."""
 
 
@@ -34,6 +34,7 @@ class Side:
         self.server = Server(command, ["--bcrypt-cost", "4"])
         self.channel = grpc.insecure_channel("127.0.0.1:%d" % self.server.client, options=UNLIMITED)
         self.calls, self.tokens, self.watchers = {}, {}, []
+        cleanup.defer(self.stop)
 
     def start(self, method, request, user=None):
         """Sends a request; `finish` waits for the response."""
@@ -65,7 +66,6 @@ class Side:
             w.call.cancel()
         self.channel.close()
         self.server.stop()
-        self.server.remove()
 
 
 class Watcher:
@@ -96,7 +96,7 @@ class Watcher:
                 message.ParseFromString(data)
                 with self.changed:
                     if message.created or message.canceled:
-                        self.events.append(("answer", message.created, message.canceled, message.compact_revision,
+                        self.events.append(("response", message.created, message.canceled, message.compact_revision,
                                             message.watch_id, message.cancel_reason))
                     for e in message.events:
                         self.events.append(("event", e.SerializeToString(deterministic=True).hex(), e.kv.mod_revision))
@@ -110,10 +110,10 @@ class Watcher:
 
     def wait_for_revision(self, revision):
         """Waits for an event of this revision or a later one. Returns False on timeout."""
-        def there():
+        def has_arrived():
             return self.end or any(e[0] == "event" and e[2] >= revision for e in reversed(self.events[-300:]))
         with self.changed:
-            return self.changed.wait_for(there, 20)
+            return self.changed.wait_for(has_arrived, 20)
 
 
 class Comparison:
@@ -131,21 +131,21 @@ class Comparison:
     def both(self, method, request, user=None, masks=()):
         data = request.SerializeToString()
         futures = [side.start(method, data, user) for side in self.sides]
-        answers = [side.finish(method, future) for side, future in zip(self.sides, futures)]
+        responses = [side.finish(method, future) for side, future in zip(self.sides, futures)]
         self.done += 1
         gone = [side.name for side in self.sides if side.server.process.poll() is not None]
         if gone:
             self.fail("%s: server %s ended itself:\n%s" % (method, gone, "".join(
                 side.server.text() for side in self.sides if side.name in gone)))
-            raise EndOfServer()
+            raise ServerExited()
         shown = []
-        for code, text, message in answers:
+        for code, text, message in responses:
             decoded = None
             if message is not None:
                 decoded = masked(json_format.MessageToDict(message, preserving_proto_field_name=True),
                                  ALWAYS_MASKED + list(masks))
                 if getattr(request, "sort_target", 0) and "kvs" in decoded:
-                    decoded["kvs"] = self.untied(decoded["kvs"], request)
+                    decoded["kvs"] = self.break_ties(decoded["kvs"], request)
             shown.append((code, text, decoded))
         if shown[0] == shown[1]:
             self.passed += 1
@@ -153,13 +153,13 @@ class Comparison:
             self.fail("%s %s (user %s)\n  %s: %s\n  %s: %s" % (
                 method, json_format.MessageToJson(request, indent=None)[:1500], user,
                 self.sides[0].name, str(shown[0])[:1500], self.sides[1].name, str(shown[1])[:1500]))
-        message = answers[0][2]
+        message = responses[0][2]
         if message is not None and message.HasField("header"):
             self.revision = max(self.revision, message.header.revision)
-        return answers
+        return responses
 
     @staticmethod
-    def untied(kvs, request):
+    def break_ties(kvs, request):
         """Orders pairs with equal sort keys by key, and keeps the order of the sort keys."""
         name = [None, "version", "create_revision", "mod_revision", "value"][request.sort_target]
         groups = []
@@ -182,7 +182,7 @@ class Comparison:
     def key(self):
         return self.random.choice(self.keys)
 
-    def span(self):
+    def key_range(self):
         """Returns a random (key, range_end)."""
         kind = self.random.randrange(8)
         if kind < 3:
@@ -225,11 +225,11 @@ class Comparison:
                 p.lease = 0
 
     def fill_delete(self, d):
-        d.key, d.range_end = self.span()
+        d.key, d.range_end = self.key_range()
         d.prev_kv = self.random.randrange(3) == 0
 
     def fill_range(self, r, in_txn=False):
-        r.key, r.range_end = self.span()
+        r.key, r.range_end = self.key_range()
         if not in_txn or self.random.randrange(8) == 0:
             r.revision = self.some_revision()
         r.limit = self.random.choice([0, 0, 0, 1, 2, 5, -1])
@@ -248,7 +248,7 @@ class Comparison:
     def fill_compare(self, c):
         c.key = self.key()
         if self.random.randrange(4) == 0:
-            c.key, c.range_end = self.span()
+            c.key, c.range_end = self.key_range()
         c.result = self.random.randrange(4)
         c.target = self.random.randrange(5)
         number = self.random.choice([0, 1, 2, self.revision, max(0, self.revision - self.random.randrange(20))])
@@ -292,7 +292,7 @@ class Comparison:
         elif kind < 90:
             m, fill = KV + "Txn", self.fill_txn
         else:
-            self.rare(self.random.randrange(8), user)
+            self.rare_step(self.random.randrange(8), user)
             return
         request = self.message(m)
         # When etcd 3.5.1 checks the permissions of a transaction, it ignores nested transactions and the lease and prev_kv of puts.
@@ -301,24 +301,24 @@ class Comparison:
         fill(request)
         self.both(m, request, user)
 
-    def rare(self, kind, user):
+    def rare_step(self, kind, user):
         if kind <= 1:
             request = self.message(LEASE + "LeaseGrant")
             request.TTL, request.ID = self.random.choice([600, 1000, 0, -4]) + 3000, self.random.randrange(1, 40)
-            answers = self.both(LEASE + "LeaseGrant", request, user and "root")
-            if answers[0][0] == 0:
+            responses = self.both(LEASE + "LeaseGrant", request, user and "root")
+            if responses[0][0] == 0:
                 self.leases.append(request.ID)
         elif kind == 2 and self.leases:
             request = self.message(LEASE + "LeaseRevoke")
             request.ID = self.random.choice(self.leases + [999])
-            answers = self.both(LEASE + "LeaseRevoke", request, user and "root")
-            if answers[0][0] == 0:
+            responses = self.both(LEASE + "LeaseRevoke", request, user and "root")
+            if responses[0][0] == 0:
                 self.leases.remove(request.ID)
         elif kind == 3 and self.leases:
             request = self.message(LEASE + "LeaseTimeToLive")
             request.ID, request.keys = self.random.choice(self.leases + [999]), True
-            answers = self.both(LEASE + "LeaseTimeToLive", request, user and "root", masks=["TTL", "keys"])
-            a, b = answers[0][2], answers[1][2]
+            responses = self.both(LEASE + "LeaseTimeToLive", request, user and "root", masks=["TTL", "keys"])
+            a, b = responses[0][2], responses[1][2]
             if a is not None and b is not None and sorted(a.keys) != sorted(b.keys):
                 self.fail("keys of lease %d: %s and %s" % (request.ID, sorted(a.keys), sorted(b.keys)))
         elif kind == 4 and self.random.randrange(3) == 0 and self.done > self.opened + 300:
@@ -326,8 +326,8 @@ class Comparison:
             request = self.message(KV + "Compact")
             request.revision = self.random.choice([self.revision - self.random.randrange(1, 30), self.compacted, self.revision + 5])
             request.physical = True
-            answers = self.both(KV + "Compact", request, user and "root")
-            if answers[0][0] == 0:
+            responses = self.both(KV + "Compact", request, user and "root")
+            if responses[0][0] == 0:
                 self.compacted = request.revision
         elif kind == 5:
             request = self.message(MAINTENANCE + "HashKV")
@@ -337,7 +337,7 @@ class Comparison:
         elif kind == 6 and user is None:
             self.open_watcher()
         elif kind == 7 and user is None and self.random.randrange(10) == 0:
-            self.settle()
+            self.sync_watchers()
 
     def open_watcher(self):
         if len(self.sides[0].watchers) >= 40:
@@ -355,7 +355,7 @@ class Comparison:
         for side in self.sides:
             side.watch(data)
 
-    def settle(self):
+    def sync_watchers(self):
         """Writes and then deletes every key, waits for all watchers to catch up, and compares their events."""
         last = []
         for deletes in (False, True):
@@ -410,17 +410,17 @@ class Comparison:
             for name, password in (("root", "r"), ("ann", "ann"), ("bob", "bob"), ("eve", "eve")):
                 request = self.message(AUTH + "Authenticate")
                 request.name, request.password = name, password
-                code, text, answer = side.call(AUTH + "Authenticate", request.SerializeToString())
+                code, text, response = side.call(AUTH + "Authenticate", request.SerializeToString())
                 if code or name not in ("root", "ann", "bob", "eve"):
                     self.fail("authenticate %s on %s: %s" % (name, side.name, text))
                     return False
-                side.tokens[name] = answer.token
+                side.tokens[name] = response.token
         return True
 
     def grant(self, user):
         request = self.message(AUTH + "RoleGrantPermission")
         request.name = "role-" + self.random.choice(["ann", "bob", "eve"])
-        key, end = self.span()
+        key, end = self.key_range()
         if end not in (b"", b"\x00") and end <= key:
             end = b""
         request.perm.key, request.perm.range_end, request.perm.permType = key, end, self.random.randrange(3)
@@ -438,7 +438,7 @@ class Comparison:
     def run(self, operations):
         while self.done < operations * 6 // 10 and self.failed < 20:
             self.step()
-        self.settle()
+        self.sync_watchers()
         if self.enable_auth():
             while self.done < operations and self.failed < 20:
                 if self.random.randrange(200) == 0:
@@ -448,51 +448,16 @@ class Comparison:
             self.both(MAINTENANCE + "HashKV", request, "root", masks=["hash_revision"])
 
 
-def at_once(a):
-    """Most of the time one waits for the other: a pair of servers and a client for each core."""
-    share = (a.operations + a.jobs - 1) // a.jobs
-    runs = [
-        subprocess.Popen(
-            [sys.executable, __file__, "--a", a.a, "--b", a.b, "--protos", a.protos, "--operations", str(share),
-             "--seed", str(a.seed + job)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        for job in range(a.jobs)]
-    # All of one after all of the other: a replay line belongs to what is above it.
-    outputs = [run.communicate()[0] for run in runs]
-    print("".join(outputs), end="", flush=True)
-    totals = [re.search(r"^(\d+) passed, (\d+) failed$", output, re.M) for output in outputs]
-    print("%d passed, %d failed" % tuple(sum(int(t[part]) for t in totals if t) for part in (1, 2)))
-    return 1 if any(run.returncode for run in runs) or not all(totals) else 0
+# The operations are divided between independent runs, each with its own servers and seed.
+SHARDS = 2
 
 
-def main():
-    p = argparse.ArgumentParser()
-    p.add_argument("--a", required=True)
-    p.add_argument("--b", required=True)
-    p.add_argument("--protos", required=True)
-    p.add_argument("--operations", type=int, default=100000)
-    p.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    p.add_argument("--jobs", type=int, default=1, help="pairs of servers at once, each with its share and a seed of its own")
-    a = p.parse_args()
-    if a.jobs > 1:
-        sys.exit(at_once(a))
-    print("seed %d, %d operations" % (a.seed, a.operations), flush=True)
-    with tempfile.TemporaryDirectory() as out:
-        methods = compile_protos(a.protos, out)
-        one, two = Side("a", a.a, methods), Side("b", a.b, methods)
-        try:
-            comparison = Comparison(one, two, methods, a.seed)
-            try:
-                comparison.run(a.operations)
-            except EndOfServer:
-                pass
-        finally:
-            one.stop()
-            two.stop()
-    if comparison.failed:
-        print("replay with --seed %d --operations %d" % (a.seed, a.operations))
-    print("%d passed, %d failed" % (comparison.passed, comparison.failed))
-    sys.exit(1 if comparison.failed else 0)
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("shard", range(SHARDS))
+def test_random_operations_match_etcd(env, options, etcd35, shard):
+    covey, etcd = Side("covey", env.server35, env.methods), Side("etcd", etcd35 + "/etcd", env.methods)
+    comparison = Comparison(covey, etcd, env.methods, options.seed + shard)
+    with contextlib.suppress(ServerExited):
+        comparison.run((options.operations + SHARDS - 1) // SHARDS)
+    assert comparison.failed == 0, "%d responses differ; see the output. Reproduce with --seed=%d --operations=%d" % (
+        comparison.failed, options.seed, options.operations)
+    print("%d responses are equal" % comparison.passed)

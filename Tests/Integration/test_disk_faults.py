@@ -4,12 +4,15 @@ import os
 import re
 import subprocess
 
-from cluster import Writer, expect, scenario_main, until
+import pytest
+
+from harness.checks import expect
+from harness.cluster import Writer, until
 
 
-def snapshots_while_writes_go_on(stage):
+def test_snapshots_under_continuous_writes(scenario):
     """Snapshots are taken even if store commits never catch up with a continuous writer."""
-    c = stage.cluster(1, flags={"covey": ["--snapshot-count", "50"]})
+    c = scenario.cluster(1, flags={"covey": ["--snapshot-count", "50"]})
     node = c[1]
     node.stop()
     node.start(failpoints="store.commit=delay:150@1+", flags=["--snapshot-count", "50"])
@@ -32,16 +35,16 @@ def snapshots_while_writes_go_on(stage):
     c.ready()
     last = max(writer.acknowledged)
     expect(int(node.get("w/%d" % (last % 50))) == last, "the last write is there")
-    return "%d writes, snapshots at %s" % (len(writer.acknowledged), made)
+    print("%d writes, snapshots at %s" % (len(writer.acknowledged), made))
 
 
-class LosingDisk:
+class LossyDisk:
     """A file system in a loop-mounted image. Its blocks can be reverted in the image, while the page cache keeps serving the newer
     contents."""
     BLOCK = 4096
 
-    def __init__(self, folder):
-        self.image, self.path = os.path.join(folder, "disk.img"), os.path.join(folder, "disk")
+    def __init__(self, directory):
+        self.image, self.path = os.path.join(directory, "disk.img"), os.path.join(directory, "disk")
         os.makedirs(self.path)
         with open(self.image, "wb") as file:
             file.truncate(300 << 20)
@@ -49,8 +52,8 @@ class LosingDisk:
         self.mount()
 
     @staticmethod
-    def run(*words):
-        return subprocess.run(words, check=True, capture_output=True, text=True).stdout
+    def run(*args):
+        return subprocess.run(args, check=True, capture_output=True, text=True).stdout
 
     def mount(self):
         self.run("mount", "-o", "loop", self.image, self.path)
@@ -63,9 +66,9 @@ class LosingDisk:
         found = set()
         for file in files:
             for line in self.run("filefrag", "-e", "-b%d" % self.BLOCK, file).split("\n"):
-                place = re.match(r"\s*\d+:\s*\d+\.\.\s*\d+:\s*(\d+)\.\.\s*(\d+):", line)
-                if place and "unwritten" not in line:
-                    found.update(range(int(place[1]), int(place[2]) + 1))
+                extent = re.match(r"\s*\d+:\s*\d+\.\.\s*\d+:\s*(\d+)\.\.\s*(\d+):", line)
+                if extent and "unwritten" not in line:
+                    found.update(range(int(extent[1]), int(extent[2]) + 1))
         return found
 
     def read(self, files):
@@ -73,7 +76,7 @@ class LosingDisk:
         with open(self.image, "rb") as image:
             return {block: os.pread(image.fileno(), self.BLOCK, block * self.BLOCK) for block in self.blocks(files)}
 
-    def lose(self, files, before):
+    def revert(self, files, before):
         """Reverts all blocks written since `before` was read, and returns their number."""
         lost = 0
         for block, now in self.read(files).items():
@@ -85,16 +88,17 @@ class LosingDisk:
         return lost
 
 
-def writes_lost_by_the_disk(stage):
+@pytest.mark.requires("root")
+def test_writes_lost_by_the_disk(scenario):
     """After a disk failure, the page cache can hold data that never reached the disk. A member that starts from the cache would be
     corrupt after the next power failure, so it must read from the disk."""
-    c = stage.cluster(1, flags={"covey": ["--wal-direct-io=false"]})
+    c = scenario.cluster(1, flags={"covey": ["--wal-direct-io=false"]})
     node = c[1]
     node.stop()
     try:
-        disk = LosingDisk(node.directory)
+        disk = LossyDisk(node.directory)
     except (OSError, subprocess.CalledProcessError) as error:
-        return "not tried: a file system in an image takes root and loop devices (%s)" % error
+        pytest.skip("needs loop devices and mkfs.ext4: %s" % error)
     try:
         node.data = os.path.join(disk.path, "data")
         node.start("new", [node])
@@ -114,15 +118,15 @@ def writes_lost_by_the_disk(stage):
             return [os.path.join(node.data, "member", "store", "data.mdb")] + [
                 os.path.join(wal, name) for name in os.listdir(wal) if name.endswith(".wal")]
 
-        there = put(200)
+        durable_revision = put(200)
         before = disk.read(files())
         put(200)
         node.kill()
-        lost = disk.lose(files(), before)
+        lost = disk.revert(files(), before)
         node.start()
         c.ready()
         found = node.status().header.revision
-        expect(found <= there + 1, "it starts with what the disk has, revision %d, not with %d" % (there, found))
+        expect(found <= durable_revision + 1, "it starts with what the disk has, revision %d, not with %d" % (durable_revision, found))
         last = put(100)
         node.kill()
         disk.unmount()
@@ -131,11 +135,7 @@ def writes_lost_by_the_disk(stage):
         c.ready()
         expect(node.status().header.revision == last, "all that was acknowledged since is there")
         node.call("KV/Range", key=b"\0", range_end=b"\0")
-        return "%d blocks were lost" % lost
+        print("%d blocks were lost" % lost)
     finally:
         node.kill()
         disk.unmount()
-
-
-if __name__ == "__main__":
-    scenario_main([snapshots_while_writes_go_on, writes_lost_by_the_disk])

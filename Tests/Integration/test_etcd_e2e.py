@@ -1,7 +1,6 @@
 """Checks what etcd's end-to-end tests check, with the covey binary called by etcd's names: tools on a terminal, log messages, ports,
 certificates and metrics."""
 
-import argparse
 import json
 import os
 import pty
@@ -9,30 +8,34 @@ import re
 import select
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 
-from peers import Checks, free_ports
+import pytest
+
+from harness import cleanup
+from harness.addresses import free_ports
+from harness.checks import Failure, expect
+
+pytestmark = pytest.mark.background
 
 READY = "ready to serve client requests"
-check = Checks()
 
 
 class Terminal:
     """A process that runs on a pseudo-terminal."""
 
-    running = []
-
-    def __init__(self, args, folder=None, env=None):
+    def __init__(self, args, directory=None, env=None):
         self.seen, self.at, self.code = b"", 0, None
         self.pid, self.fd = pty.fork()
         if self.pid == 0:
-            signal.signal(signal.SIGINT, signal.SIG_DFL)
-            signal.pthread_sigmask(signal.SIG_SETMASK, [])
-            os.chdir(folder or "/")
-            os.execve(args[0], args, dict(os.environ, SWIFT_BACKTRACE="enable=no", **(env or {})))
-        Terminal.running.append(self)
+            try:
+                os.chdir(directory or "/")
+                os.execve(args[0], args, dict(os.environ, **(env or {})))
+            finally:
+                # The child must never return into pytest.
+                os._exit(127)
+        cleanup.defer(os.close, self.fd)
 
     def read(self, seconds):
         if not select.select([self.fd], [], [], seconds)[0]:
@@ -53,7 +56,7 @@ class Terminal:
                 if time.time() > end or self.read(0.2) == b"":
                     break
             found = self.seen.find(wanted, self.at)
-            check(found >= 0, "output has " + repr(text), self.text)
+            expect(found >= 0, "output has " + repr(text), self.text)
             self.at = found + len(wanted)
 
     def type(self, text):
@@ -66,12 +69,11 @@ class Terminal:
             if pid:
                 self.code = os.waitstatus_to_exitcode(status)
             elif time.time() > end:
-                sys.exit("does not end\n" + self.text)
+                raise Failure("the process does not exit:\n" + self.text)
             else:
                 self.read(0.02)
         while self.read(0.02):
             pass
-        Terminal.running.remove(self)
         return self.code
 
     def stop(self, number=signal.SIGTERM):
@@ -83,16 +85,15 @@ class Terminal:
         return self.seen.decode("utf8", "replace").replace("\r\n", "\n")
 
 
-class Place:
+class Workspace:
     """A directory with links named etcd, etcdctl and etcdutl to the covey binary, and with the files of one test."""
 
-    def __init__(self, covey):
-        self.folder = tempfile.TemporaryDirectory(prefix="covey-expect-")
-        self.path = self.folder.name
+    def __init__(self, covey, path):
+        self.path = path
         for name in ("etcd", "etcdctl", "etcdutl"):
             os.symlink(os.path.abspath(covey), self.path + "/" + name)
 
-    def sub(self):
+    def subdirectory(self):
         return tempfile.mkdtemp(dir=self.path)
 
     def certificates(self):
@@ -130,30 +131,30 @@ class Place:
 
 
 class Member:
-    def __init__(self, place, *flags, scheme="http", peer="http", cluster=None, name="m0", ports=None, ready=True):
-        self.place, self.folder = place, place.sub()
+    def __init__(self, workspace, *flags, scheme="http", peer="http", cluster=None, name="m0", ports=None, ready=True):
+        self.workspace, self.directory = workspace, workspace.subdirectory()
         self.client, self.peer = ports or free_ports(2)
         self.url, self.peer_url = "%s://127.0.0.1:%d" % (scheme, self.client), "%s://127.0.0.1:%d" % (peer, self.peer)
         both = "%s,%s" % (self.url, self.url.replace("http:", "https:")) if "--both" in flags else self.url
         self.log = Terminal(
-            [place.path + "/etcd", "--name=" + name, "--listen-client-urls=" + both, "--advertise-client-urls=" + both,
+            [workspace.path + "/etcd", "--name=" + name, "--listen-client-urls=" + both, "--advertise-client-urls=" + both,
              "--listen-peer-urls=" + self.peer_url, "--initial-advertise-peer-urls=" + self.peer_url,
-             "--data-dir=" + self.folder, "--initial-cluster=" + (cluster or name + "=" + self.peer_url)]
-            + [f for f in flags if f != "--both"], self.folder)
+             "--data-dir=" + self.directory, "--initial-cluster=" + (cluster or name + "=" + self.peer_url)]
+            + [f for f in flags if f != "--both"], self.directory)
         if ready:
             self.log.expect(READY)
 
     def ctl(self, *args, url=None, env=None):
-        return Terminal([self.place.path + "/etcdctl", "--endpoints=" + (url or self.url)] + list(args), self.folder, env)
+        return Terminal([self.workspace.path + "/etcdctl", "--endpoints=" + (url or self.url)] + list(args), self.directory, env)
 
-    def say(self, *args, expect=(), code=0, url=None):
+    def run_ctl(self, *args, wanted=(), code=0, url=None):
         tool = self.ctl(*args, url=url)
-        tool.expect(*([expect] if isinstance(expect, str) else expect))
-        check(tool.wait() == code, "exit of %s is %s" % (" ".join(args), code), (tool.code, tool.text))
+        tool.expect(*([wanted] if isinstance(wanted, str) else wanted))
+        expect(tool.wait() == code, "exit of %s is %s" % (" ".join(args), code), (tool.code, tool.text))
         return tool.text
 
     def status(self):
-        return json.loads([x for x in self.say("endpoint", "status", "-w", "json").splitlines() if x.startswith("[")][0])[0]["Status"]
+        return json.loads([x for x in self.run_ctl("endpoint", "status", "-w", "json").splitlines() if x.startswith("[")][0])[0]["Status"]
 
     def curl(self, path, *args, url=None):
         run = subprocess.run(["curl", "-sS", "-m", "10", *args, (url or self.url) + path], stdout=subprocess.PIPE,
@@ -167,18 +168,23 @@ class Member:
         self.log.stop()
 
 
-def terminal(place):
+@pytest.fixture
+def workspace(env, directory):
+    return Workspace(env.covey, directory)
+
+
+def test_interactive_commands(workspace):
     """Interactive commands work, also when the input arrives before the prompt."""
-    m = Member(place)
-    m.say("put", "a", "b", expect="OK\r\n")
-    m.say("--dial-timeout=0s", "put", "a", "b", expect="OK")
-    asks = m.ctl("user", "add", "anna")
-    asks.expect("Password of anna: ")
-    asks.type("secret\r")
-    asks.expect("Type password of anna again for confirmation: ")
-    asks.type("secret\r")
-    asks.expect("User anna created")
-    check(asks.wait() == 0 and "secret" not in asks.text, "a password is not shown", asks.text)
+    m = Member(workspace)
+    m.run_ctl("put", "a", "b", wanted="OK\r\n")
+    m.run_ctl("--dial-timeout=0s", "put", "a", "b", wanted="OK")
+    prompting = m.ctl("user", "add", "anna")
+    prompting.expect("Password of anna: ")
+    prompting.type("secret\r")
+    prompting.expect("Type password of anna again for confirmation: ")
+    prompting.type("secret\r")
+    prompting.expect("User anna created")
+    expect(prompting.wait() == 0 and "secret" not in prompting.text, "a password is not shown", prompting.text)
     early = m.ctl("user", "add", "root", "--interactive=false")
     early.type("root\r")
     early.expect("User root created")
@@ -192,62 +198,62 @@ def terminal(place):
     txn.expect("SUCCESS", "a", "b")
     txn.wait()
     # Credentials sent while authentication is off cause the same warning as in etcd's client.
-    m.say("--user=root:root", "get", "a", expect="retrying of unary invoker failed")
-    m.say("user", "grant-role", "root", "root", expect="Role root is granted to user root")
-    m.say("auth", "enable", expect="Authentication Enabled")
-    m.say("--user=root:root", "auth", "status", expect="Authentication Status: true")
-    m.say("--user=root:root", "endpoint", "health", "--cluster", expect="is healthy: successfully")
+    m.run_ctl("--user=root:root", "get", "a", wanted="retrying of unary invoker failed")
+    m.run_ctl("user", "grant-role", "root", "root", wanted="Role root is granted to user root")
+    m.run_ctl("auth", "enable", wanted="Authentication Enabled")
+    m.run_ctl("--user=root:root", "auth", "status", wanted="Authentication Status: true")
+    m.run_ctl("--user=root:root", "endpoint", "health", "--cluster", wanted="is healthy: successfully")
     m.stop()
 
 
-def ports(place):
-    m = Member(place, "--both", *place.server_tls())
-    m.say("put", "a", "b", expect="OK")
-    m.say(*place.client_tls(), "get", "a", expect="b", url="https://127.0.0.1:%d" % m.client)
-    check('"etcdserver"' in m.curl("/version"), "cleartext beside TLS")
-    check('"etcdserver"' in m.curl("/version", *place.curl_tls(), url=m.url.replace("http:", "https:")), "TLS beside cleartext")
-    second = Terminal([place.path + "/etcd", "--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
-                       "--listen-peer-urls=http://127.0.0.1:%d" % free_ports(1)[0]], place.sub())
+def test_listeners(workspace):
+    m = Member(workspace, "--both", *workspace.server_tls())
+    m.run_ctl("put", "a", "b", wanted="OK")
+    m.run_ctl(*workspace.client_tls(), "get", "a", wanted="b", url="https://127.0.0.1:%d" % m.client)
+    expect('"etcdserver"' in m.curl("/version"), "cleartext beside TLS")
+    expect('"etcdserver"' in m.curl("/version", *workspace.curl_tls(), url=m.url.replace("http:", "https:")), "TLS beside cleartext")
+    second = Terminal([workspace.path + "/etcd", "--listen-client-urls=" + m.url, "--advertise-client-urls=" + m.url,
+                       "--listen-peer-urls=http://127.0.0.1:%d" % free_ports(1)[0]], workspace.subdirectory())
     second.expect("listen tcp 127.0.0.1:%d: bind: address already in use" % m.client)
-    check(second.wait() == 1, "a taken port ends the start")
+    expect(second.wait() == 1, "a taken port ends the start")
     m.stop()
-    folder = place.sub()
-    for scheme, flags, tls in (("unix", [], []), ("unixs", place.server_tls(), place.client_tls())):
-        server = Terminal([place.path + "/etcd", "--data-dir=" + folder + "/" + scheme, "--name=u",
+    directory = workspace.subdirectory()
+    for scheme, flags, tls in (("unix", [], []), ("unixs", workspace.server_tls(), workspace.client_tls())):
+        server = Terminal([workspace.path + "/etcd", "--data-dir=" + directory + "/" + scheme, "--name=u",
                            "--listen-client-urls=%s://localhost:1" % scheme, "--advertise-client-urls=%s://localhost:1" % scheme,
                            "--listen-peer-urls=unix://peer:1", "--initial-advertise-peer-urls=unix://peer:1",
-                           "--initial-cluster=u=unix://peer:1"] + flags, folder)
+                           "--initial-cluster=u=unix://peer:1"] + flags, directory)
         server.expect(READY)
         for endpoint in ("%s:localhost:1", "%s://localhost:1"):
-            tool = Terminal([place.path + "/etcdctl", "--endpoints=" + endpoint % scheme] + tls + ["put", "a", "b"], folder)
+            tool = Terminal([workspace.path + "/etcdctl", "--endpoints=" + endpoint % scheme] + tls + ["put", "a", "b"], directory)
             tool.expect("OK")
             tool.wait()
         server.stop()
 
 
-def certificates(place):
-    m = Member(place, *place.server_tls(), *place.server_tls("peer-"), scheme="https", peer="https")
+def test_client_certificates(workspace):
+    m = Member(workspace, *workspace.server_tls(), *workspace.server_tls("peer-"), scheme="https", peer="https")
     # Setting a trusted CA makes client certificates mandatory. A client without one is rejected, and the rejection is logged.
     m.curl("/version", "-k")
     m.log.expect("rejected connection on client endpoint", "tls: client didn't provide a certificate")
     m.curl("/members", "-k", url=m.peer_url)
     m.log.expect("rejected connection on peer endpoint")
     m.stop()
-    m = Member(place, *place.server_tls(), "--client-cert-auth", scheme="https")
-    tls = place.client_tls()
-    m.say(*tls, "user", "add", "root:root", expect="created")
-    m.say(*tls, "user", "grant-role", "root", "root", expect="granted")
-    m.say(*tls, "auth", "enable", expect="Enabled")
-    named = m.curl("/v3/kv/range", *place.curl_tls(), "-d", '{"key":"YQ=="}')
-    check("CommonName of client sending a request against gateway will be ignored" in named, "a name at the gateway", named)
-    nameless = m.curl("/v3/auth/authenticate", *place.curl_tls("nobody"), "-d", '{"name":"root","password":"root"}')
-    check('"token"' in nameless, "no name at the gateway", nameless)
+    m = Member(workspace, *workspace.server_tls(), "--client-cert-auth", scheme="https")
+    tls = workspace.client_tls()
+    m.run_ctl(*tls, "user", "add", "root:root", wanted="created")
+    m.run_ctl(*tls, "user", "grant-role", "root", "root", wanted="granted")
+    m.run_ctl(*tls, "auth", "enable", wanted="Enabled")
+    named = m.curl("/v3/kv/range", *workspace.curl_tls(), "-d", '{"key":"YQ=="}')
+    expect("CommonName of client sending a request against gateway will be ignored" in named, "a name at the gateway", named)
+    nameless = m.curl("/v3/auth/authenticate", *workspace.curl_tls("nobody"), "-d", '{"name":"root","password":"root"}')
+    expect('"token"' in nameless, "no name at the gateway", nameless)
     m.stop()
     pairs = [free_ports(2) for _ in range(3)]
     cluster = ",".join("m%d=https://127.0.0.1:%d" % (i, pair[1]) for i, pair in enumerate(pairs))
     names = [("one", "one.example"), ("one", "one.example"), ("two", "two.example")]
     members = [
-        Member(place, *place.server_tls("peer-", file), "--peer-client-cert-auth", "--peer-cert-allowed-cn=" + name, peer="https",
+        Member(workspace, *workspace.server_tls("peer-", file), "--peer-client-cert-auth", "--peer-cert-allowed-cn=" + name, peer="https",
                cluster=cluster, name="m%d" % i, ports=pairs[i], ready=False)
         for i, (file, name) in enumerate(names)]
     # The allowed common name is checked on incoming and outgoing connections. The order of the two errors depends on which member starts
@@ -261,10 +267,10 @@ def certificates(place):
         m.stop()
 
 
-def settings(place):
-    folder = place.sub()
+def test_configuration_file_and_flags(workspace):
+    directory = workspace.subdirectory()
     client, peer = free_ports(2)
-    with open(folder + "/etcd.yml", "w") as f:
+    with open(directory + "/etcd.yml", "w") as f:
         f.write("""
 name: 'default'
 data-dir:
@@ -292,47 +298,47 @@ cipher-suites: [
 ]
 tls-max-version: 'TLS1.3'
 """ % (peer, client, peer, client, peer))
-    server = Terminal([place.path + "/etcd", "--config-file", folder + "/etcd.yml"], folder)
+    server = Terminal([workspace.path + "/etcd", "--config-file", directory + "/etcd.yml"], directory)
     server.expect(READY)
     server.stop()
     for line in server.text.splitlines():
         entry = json.loads(line)
-        check(entry["level"] != "error" and entry["caller"] and entry["msg"] and entry["ts"], "a line of the log", line)
-    server = Terminal([place.path + "/etcd", "--config-file", folder + "/etcd.yml"], folder)
+        expect(entry["level"] != "error" and entry["caller"] and entry["msg"] and entry["ts"], "a line of the log", line)
+    server = Terminal([workspace.path + "/etcd", "--config-file", directory + "/etcd.yml"], directory)
     server.expect(READY)
     server.stop()
-    m = Member(place, "--experimental-bootstrap-defrag-threshold-megabytes", "1000", "--experimental-set-member-localaddr")
-    check("Skipping defragmentation" in m.log.text, "defragmentation at start is not needed")
+    m = Member(workspace, "--experimental-bootstrap-defrag-threshold-megabytes", "1000", "--experimental-set-member-localaddr")
+    expect("Skipping defragmentation" in m.log.text, "defragmentation at start is not needed")
     m.stop()
 
 
-def slow_calls(place):
-    m = Member(place, "--warning-unary-request-duration=1us")
-    m.say("put", "k", "v", expect="OK")
+def test_slow_requests_are_logged(workspace):
+    m = Member(workspace, "--warning-unary-request-duration=1us")
+    m.run_ctl("put", "k", "v", wanted="OK")
     m.log.expect("apply request took too long", "request stats", "/etcdserverpb.KV/Put")
     m.stop()
 
 
-def metrics(place):
-    m = Member(place, "--metrics=extensive", "--quota-backend-bytes=%d" % (13 * 4096))
+def test_metrics_and_quota(workspace):
+    m = Member(workspace, "--metrics=extensive", "--quota-backend-bytes=%d" % (13 * 4096))
     put = 'grpc_server_handling_seconds_count{grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}'
     for i in range(4):
-        m.say("put", "k%d" % i, "v", expect="OK")
-    m.say("del", "k", "--prefix", expect="4")
-    m.say("get", "k", "--prefix")
+        m.run_ctl("put", "k%d" % i, "v", wanted="OK")
+    m.run_ctl("del", "k", "--prefix", wanted="4")
+    m.run_ctl("get", "k", "--prefix")
     watch = m.ctl("watch", "k", "--prefix", "--rev=1")
     watch.expect("PUT", "k3", "DELETE")
-    lease = m.say("lease", "grant", "100").split()[1]
-    m.say("lease", "keep-alive", "--once", lease, expect="keepalived")
-    m.say("lease", "revoke", lease, expect="revoked")
+    lease = m.run_ctl("lease", "grant", "100").split()[1]
+    m.run_ctl("lease", "keep-alive", "--once", lease, wanted="keepalived")
+    m.run_ctl("lease", "revoke", lease, wanted="revoked")
     m.curl("/health")
     for name, value in (("etcd_mvcc_put_total", 4), ("etcd_mvcc_delete_total", 1), ("etcd_debugging_lease_granted_total", 1),
                         ("etcd_debugging_lease_renewed_total", 1), ("etcd_debugging_lease_revoked_total", 1),
                         ("etcd_server_health_success", 1), ("etcd_server_proposals_pending", 0), (put, 4)):
-        check(m.metric(name) == value, "%s is %s" % (name, value), m.metric(name))
+        expect(m.metric(name) == value, "%s is %s" % (name, value), m.metric(name))
     for name in ("etcd_mvcc_range_total", "etcd_debugging_mvcc_events_total", "etcd_network_client_grpc_received_bytes_total",
                  "etcd_network_client_grpc_sent_bytes_total", "etcd_disk_backend_commit_duration_seconds_count"):
-        check(m.metric(name) > 0, name + " counts")
+        expect(m.metric(name) > 0, name + " counts")
     watch.stop(signal.SIGINT)
     # Fill the store. Compaction and defragmentation must then free space.
     full = ""
@@ -342,42 +348,22 @@ def metrics(place):
         full = tool.text
         if "OK" not in full:
             break
-    check("etcdserver: mvcc: database space exceeded" in full, "the quota holds", full)
+    expect("etcdserver: mvcc: database space exceeded" in full, "the quota holds", full)
     # Only a write raises the alarm: if it is disarmed while the store is still full, it stays off until the next write.
-    m.say("alarm", "disarm", expect="alarm:NOSPACE")
-    check(m.say("alarm", "list") == "", "no alarm without a write")
-    m.say("lease", "list")
-    check(m.say("alarm", "list") == "", "and none by a read")
+    m.run_ctl("alarm", "disarm", wanted="alarm:NOSPACE")
+    expect(m.run_ctl("alarm", "list") == "", "no alarm without a write")
+    m.run_ctl("lease", "list")
+    expect(m.run_ctl("alarm", "list") == "", "and none by a read")
     tool = m.ctl("put", "big", "b" * 4096)
     tool.wait()
-    check("database space exceeded" in tool.text, "there is no more room than before", tool.text)
-    m.say("alarm", "list", expect="alarm:NOSPACE")
+    expect("database space exceeded" in tool.text, "the store is still full", tool.text)
+    m.run_ctl("alarm", "list", wanted="alarm:NOSPACE")
     before = m.status()
-    m.say("compact", str(before["header"]["revision"]), "--physical", expect="compacted revision")
-    m.say("defrag", expect="Finished defragmenting etcd member")
+    m.run_ctl("compact", str(before["header"]["revision"]), "--physical", wanted="compacted revision")
+    m.run_ctl("defrag", wanted="Finished defragmenting etcd member")
     after = m.status()
-    check(after["dbSize"] < before["dbSize"], "defragmentation makes the store smaller", (before, after))
-    check(m.metric("etcd_disk_backend_defrag_duration_seconds_count") == 1, "defragmentation is timed")
-    m.say("alarm", "disarm", expect="alarm:NOSPACE")
-    m.say("put", "small", "a" * 64, expect="OK")
+    expect(after["dbSize"] < before["dbSize"], "defragmentation makes the store smaller", (before, after))
+    expect(m.metric("etcd_disk_backend_defrag_duration_seconds_count") == 1, "defragmentation is timed")
+    m.run_ctl("alarm", "disarm", wanted="alarm:NOSPACE")
+    m.run_ctl("put", "small", "a" * 64, wanted="OK")
     m.stop()
-
-
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--covey", required=True)
-    parser.add_argument("--only", default="")
-    options = parser.parse_args()
-    place = Place(options.covey)
-    try:
-        for group in (terminal, ports, certificates, settings, slow_calls, metrics):
-            if options.only in group.__name__:
-                group(place)
-    finally:
-        for left in list(Terminal.running):
-            os.kill(left.pid, signal.SIGKILL)
-            os.waitpid(left.pid, 0)
-    print("%d expectations met" % check.held)
-
-
-main()

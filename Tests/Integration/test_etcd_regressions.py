@@ -10,6 +10,7 @@ import http.client
 import http.server
 import json
 import os
+import pathlib
 import queue
 import re
 import socket
@@ -17,8 +18,12 @@ import struct
 import subprocess
 import threading
 
-from cluster import CHANNEL, CLIENT_PORT, HERE, PATIENCE, PEER_PORT, Failure, expect, grpc, scenario_main, until, words
-from websocket import TEXT, Socket
+import grpc
+
+from harness import ROOT, cleanup
+from harness.checks import Failure, expect
+from harness.cluster import CHANNEL, CLIENT_PORT, PEER_PORT, TIMEOUT_FACTOR, error_text, until
+from harness.websocket import TEXT, WebSocket
 
 DENIED = "PERMISSION_DENIED etcdserver: permission denied"
 INVALID_TOKEN = "UNAUTHENTICATED etcdserver: invalid auth token"
@@ -27,22 +32,22 @@ READ, WRITE, READWRITE = 0, 1, 2
 GET, ACTIVATE, DEACTIVATE = 0, 1, 2
 NOSPACE = 1
 DELETE_EVENT = 1
-QUICK = ["--bcrypt-cost", "4"]
-SHORT_LOG = {"covey": QUICK + ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]}
+FAST_BCRYPT = ["--bcrypt-cost", "4"]
+SHORT_LOG = {"covey": FAST_BCRYPT + ["--snapshot-count", "20", "--snapshot-catchup-entries", "5"]}
 
 
 # Helpers
 
-def start(stage, size=1, flags=()):
-    return stage.cluster(size, flags={"all": QUICK + list(flags)})
+def start(scenario, size=1, flags=()):
+    return scenario.cluster(size, flags={"all": FAST_BCRYPT + list(flags)})
 
 
-def start_with_jwt(stage):
-    c = stage.unstarted(1)
+def start_with_jwt(scenario):
+    c = scenario.unstarted(1)
     secret = os.path.join(c.directory, "secret")
     with open(secret, "w") as file:
         file.write("the signing key")
-    c.extra = {"all": QUICK + ["--log-level", "debug", "--auth-token", "jwt,sign-method=HS256,priv-key=" + secret]}
+    c.extra = {"all": FAST_BCRYPT + ["--log-level", "debug", "--auth-token", "jwt,sign-method=HS256,priv-key=" + secret]}
     return c.start()[1]
 
 
@@ -80,7 +85,7 @@ def restart(node, flags=()):
     until("%s serves again" % node.name, lambda: node.http("/health")[0] == 200)
 
 
-def outrun_the_log(leader, count, metadata=()):
+def write_and_truncate_log(leader, count, metadata=()):
     """Writes entries that the leader then drops from its log. It drops only what its store has committed, and a physical
     compaction waits for that."""
     for number in range(count):
@@ -115,11 +120,11 @@ def field(number, value):
     return varint(number << 3 | 2) + varint(len(value)) + value
 
 
-def tool(stage, name, *arguments, stdin="", environment=None):
+def tool(scenario, name, *arguments, stdin="", environment=None):
     """Runs etcdctl ("ctl") or etcdutl ("util") of the implementation under test."""
-    programs = stage.programs
-    command = [programs.covey, name] if programs.subject == "covey" else [
-        os.path.join(programs.tools35, {"ctl": "etcdctl", "util": "etcdutl"}[name])]
+    env = scenario.env
+    command = [env.covey, name] if env.subject == "covey" else [
+        os.path.join(env.etcd35, {"ctl": "etcdctl", "util": "etcdutl"}[name])]
     return subprocess.run(
         command + list(arguments), input=stdin, capture_output=True, text=True, timeout=60, env={**os.environ, **(environment or {})})
 
@@ -129,7 +134,7 @@ class WatchStream:
 
     def __init__(self, node, metadata=()):
         self.request, self.requests = node.type("Watch/Watch"), queue.Queue()
-        self.responses = node.stream("Watch/Watch", iter(self.requests.get, None), metadata=metadata, seconds=30 * PATIENCE)
+        self.responses = node.stream("Watch/Watch", iter(self.requests.get, None), metadata=metadata, seconds=30 * TIMEOUT_FACTOR)
 
     def send(self, **request):
         self.requests.put(self.request(**request))
@@ -148,9 +153,9 @@ class WatchStream:
 
 # Authentication and permissions
 
-def transactions_need_every_permission(stage):
+def test_transactions_need_every_permission(scenario):
     """CVE-2026-33343 (nested transactions), etcd 21681 and 21685 (prev_kv and leases of puts in transactions)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     root, user = enable_auth(node)
     lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
     revision = node.put("secret", "1", lease=lease, metadata=root).header.revision
@@ -167,9 +172,9 @@ def transactions_need_every_permission(stage):
     node.call("KV/Txn", success=[nested(nested(put(b"u/1", prev_kv=True), put(b"w"), read(b"r")))], metadata=user)
 
 
-def every_method_checks_its_caller(stage):
+def test_every_method_checks_its_caller(scenario):
     """CVE-2026-33413 and etcd 14663; 21550, 21815 and 20802 (what stays open). New methods are covered automatically."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     _, user = enable_auth(node)
     key = dict(key=b"secret")
     leader = dict(leader=dict(name=b"e", key=b"secret", rev=1))
@@ -181,19 +186,19 @@ def every_method_checks_its_caller(stage):
     for_users = {"MemberList", "Status", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "List"}
 
     def outcome(method, metadata):
-        request, response = stage.programs.methods[method]
+        request, response = scenario.env.methods[method]
         call = node.open().stream_stream(
             method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
         responses = call(iter([request(**requests.get(method.rsplit("/", 1)[1], {}))]), metadata=metadata, timeout=10)
         try:
             return getattr(next(responses), "cancel_reason", "served")
         except grpc.RpcError as error:
-            return words(error)
+            return error_text(error)
         finally:
             responses.cancel()
 
     wrong = []
-    methods = [m for m in sorted(stage.programs.methods) if not m.startswith(("/grpc.health.", "/coveyagentpb."))]
+    methods = [m for m in sorted(scenario.env.methods) if not m.startswith(("/grpc.health.", "/coveyagentpb."))]
     for method in methods:
         name = method.rsplit("/", 1)[1]
         anonymous, as_user = outcome(method, ()), outcome(method, user)
@@ -204,12 +209,12 @@ def every_method_checks_its_caller(stage):
     expect(not wrong, "\n".join(wrong))
     node.call("Maintenance/Alarm", action=GET, metadata=user)
     node.refused("INVALID_ARGUMENT etcdserver: user name is empty", "Maintenance/Alarm", action=GET)
-    return "%d methods" % len(methods)
+    print("%d methods" % len(methods))
 
 
-def leases_are_guarded_by_their_keys(stage):
+def test_leases_are_guarded_by_their_keys(scenario):
     """CVE-2023-32082 (etcd 15815); the lease calls of CVE-2026-33413."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     root, user = enable_auth(node)
     lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
     for key in ("u/1", "secret"):
@@ -222,9 +227,9 @@ def leases_are_guarded_by_their_keys(stage):
     expect(node.call("Lease/LeaseTimeToLive", ID=lease, keys=True, metadata=user).keys == [b"u/1"], "readable keys are listed")
 
 
-def watches_need_permission_for_their_whole_range(stage):
+def test_watches_need_permission_for_their_whole_range(scenario):
     """GHSA-xg4h-6gfc-h4m8 (open-ended watch); etcd 14563 (a refusal must not name watch 0); 14547 (its reason)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     root, user = enable_auth(node)
     stream = WatchStream(node, user)
     expect(not stream.create(key=b"r").canceled, "the permitted key can be watched")
@@ -239,9 +244,9 @@ def watches_need_permission_for_their_whole_range(stage):
     expect(response.canceled and "invalid auth token" in response.cancel_reason, "an unknown token: %s" % response)
 
 
-def invalid_grants_are_refused(stage):
+def test_invalid_grants_are_refused(scenario):
     """etcd 15619 (empty permission ranges) and 13086 (a grant without a permission)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     node.call("Auth/RoleAdd", name="r")
     node.refused("INVALID_ARGUMENT etcdserver: permission not given", "Auth/RoleGrantPermission", name="r")
     for key, end in ((b"", b""), (b"b", b"a"), (b"b", b"b")):
@@ -249,9 +254,9 @@ def invalid_grants_are_refused(stage):
             "INVALID_ARGUMENT etcdserver: invalid auth management", "Auth/RoleGrantPermission", name="r", perm=dict(key=key, range_end=end))
 
 
-def incomplete_tokens_are_refused_and_no_secret_is_logged(stage):
+def test_incomplete_tokens_are_refused_and_no_secret_is_logged(scenario):
     """etcd 15676 (a JWT without a user or a revision); 20942, 21993 and CVE-2021-28235 (tokens and passwords in logs)."""
-    node = start_with_jwt(stage)
+    node = start_with_jwt(scenario)
     root, user = enable_auth(node)
 
     def token(claims, key=b"the signing key"):
@@ -273,9 +278,9 @@ def incomplete_tokens_are_refused_and_no_secret_is_logged(stage):
         expect(text not in node.log(), "the log contains " + text)
 
 
-def an_outdated_token_stays_refused(stage):
+def test_an_outdated_token_stays_refused(scenario):
     """etcd 14547 is about reporting an outdated JWT to a watcher. Covey reported it once, and then trusted the user's name."""
-    node = start_with_jwt(stage)
+    node = start_with_jwt(scenario)
     root, user = enable_auth(node)
     revision = node.put("u/1", "before", metadata=root).header.revision
     node.call("Auth/UserChangePassword", name="user", password="another", metadata=root)
@@ -295,31 +300,31 @@ def an_outdated_token_stays_refused(stage):
             node.call(method, metadata=user, **fields)
             accepted.append(method)
         except grpc.RpcError as error:
-            expect("revision" in error.details(), "%s: %s" % (method, words(error)))
+            expect("revision" in error.details(), "%s: %s" % (method, error_text(error)))
     expect(not accepted, "the outdated token was accepted by %s" % accepted)
 
 
-def websockets_accept_bearer_tokens(stage):
+def test_websockets_accept_bearer_tokens(scenario):
     """etcd 21935."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     _, user = enable_auth(node)
     for header in ("Sec-WebSocket-Protocol: Bearer, ", "Authorization: Bearer "):
         for token, is_valid in ((user[0][1], True), ("abcdefghijklmnop.1", False)):
-            client = Socket(CLIENT_PORT, "/v3/watch", header + token, host=node.host)
+            client = WebSocket(CLIENT_PORT, "/v3/watch", header + token, host=node.host)
             client.send(TEXT, json.dumps({"create_request": {"key": base64.b64encode(b"r").decode()}}))
             result = client.expect_json()["result"]
             expect(result.get("canceled", False) != is_valid, "%s%s: %s" % (header, token, result))
 
 
-def revoked_certificates_are_refused_by_every_listener(stage):
+def test_revoked_certificates_are_refused_by_every_listener(scenario):
     """GHSA-3wh4-j44w-pg92: the gRPC listener ignored the revocation list when HTTP had a listener of its own."""
-    c = stage.unstarted(1, tls=True)
+    c = scenario.unstarted(1, tls=True)
     node, ca, http_port = c[1], c.certificates, CLIENT_PORT + 10
     ca.issue("revoked")
     with open(ca.path("ca.conf"), "w") as file:
         file.write("[ca]\ndefault_ca=own\n[own]\ndatabase=%s\ndefault_md=sha256\ndefault_crl_days=1\n" % ca.path("index"))
     open(ca.path("index"), "w").close()
-    as_ca = ["ca", "-config", ca.path("ca.conf"), "-cert", ca.authority, "-keyfile", ca.path("authority.key")]
+    as_ca = ["ca", "-config", ca.path("ca.conf"), "-cert", ca.ca_file, "-keyfile", ca.path("ca.key")]
     ca.openssl(*as_ca, "-revoke", ca.path("revoked.pem"))
     ca.openssl(*as_ca, "-gencrl", "-out", ca.path("crl.pem"))
     node.start("new", [node], [
@@ -343,13 +348,13 @@ def revoked_certificates_are_refused_by_every_listener(stage):
         raise Failure("a revoked certificate is accepted " + request.__name__)
 
 
-def permissions_survive_a_snapshot_and_a_restart(stage):
+def test_permissions_survive_a_snapshot_and_a_restart(scenario):
     """etcd 14571 and 13205 (permissions and tokens after a snapshot), 14409 (after a restart)."""
-    c = stage.cluster(3, flags=SHORT_LOG)
+    c = scenario.cluster(3, flags=SHORT_LOG)
     leader, behind = c.leader(), c.followers()[0]
     behind.kill()
     root, _ = enable_auth(leader)
-    outrun_the_log(leader, 50, root)
+    write_and_truncate_log(leader, 50, root)
     for step in ("a snapshot", "a restart"):
         restart(behind)
         until("a snapshot is installed", lambda: '"applied snapshot"' in behind.log())
@@ -361,9 +366,9 @@ def permissions_survive_a_snapshot_and_a_restart(stage):
 
 # Transactions and alarms
 
-def nospace_refuses_nested_puts(stage):
+def test_nospace_refuses_nested_puts(scenario):
     """etcd 22139: a put inside a nested transaction cost nothing, so it passed the NOSPACE alarm."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     node.call("Maintenance/Alarm", action=ACTIVATE, alarm=NOSPACE, memberID=node.id)
     for operation in (put(b"k"), nested(put(b"k")), nested({"request_txn": dict(failure=[put(b"k")])})):
         node.refused(NO_SPACE, "KV/Txn", success=[operation])
@@ -372,10 +377,10 @@ def nospace_refuses_nested_puts(stage):
     node.call("KV/Txn", success=[nested(put(b"k"))])
 
 
-def a_full_store_serves_what_needs_no_space(stage):
+def test_a_full_store_serves_what_needs_no_space(scenario):
     """etcd 14884 (transactions without puts), 13476 (excluding an alarm of several members), 20790 (the reported quota)."""
-    expect(start(stage)[1].status().dbSizeQuota == 2 << 30, "the default quota is reported")
-    node = start(stage, flags=["--quota-backend-bytes", "1"])[1]
+    expect(start(scenario)[1].status().dbSizeQuota == 2 << 30, "the default quota is reported")
+    node = start(scenario, flags=["--quota-backend-bytes", "1"])[1]
     node.refused(NO_SPACE, "KV/Put", key=b"k")
     node.call("Maintenance/Alarm", action=ACTIVATE, alarm=NOSPACE, memberID=7)
     until("two alarms are raised", lambda: len(node.call("Maintenance/Alarm", action=GET).alarms) == 2)
@@ -384,10 +389,10 @@ def a_full_store_serves_what_needs_no_space(stage):
     expect((node.http("/health")[0], node.http("/health?exclude=NOSPACE")[0]) == (503, 200), "both alarms are excluded")
 
 
-def ranges_decide_about_transactions_at_3_7(stage):
+def test_ranges_decide_about_transactions_at_3_7(scenario):
     """etcd 18667 (21432). A 3.7 member proposes a transaction without checking it; every member then rejects it if one of its ranges
     cannot be read. This test sends such proposals."""
-    c = stage.cluster(2, flags={"covey": QUICK + ["--api-level", "3.7"]})
+    c = scenario.cluster(2, flags={"covey": FAST_BCRYPT + ["--api-level", "3.7"]})
     leader, follower = c.leader(), c.followers()[0]
     until("the cluster is at 3.7", lambda: all('"etcdcluster":"3.7.0"' in n.http("/version")[1] for n in c))
     leader_id, follower_id = leader.id, follower.id
@@ -410,9 +415,9 @@ def ranges_decide_about_transactions_at_3_7(stage):
         expect(written == [b"u/valid"], "%s wrote %s" % (node.name, written))
 
 
-def entries_without_effect_count_as_applied(stage):
+def test_entries_without_effect_count_as_applied(scenario):
     """etcd 14429 (alarm list) and 13946 (failed requests): the applied index stayed behind a snapshot, and the next start failed."""
-    node = start(stage, flags=["--snapshot-count", "3"])[1]
+    node = start(scenario, flags=["--snapshot-count", "3"])[1]
     root, user = enable_auth(node)
     lease = node.call("Lease/LeaseGrant", TTL=600, metadata=root).ID
     node.put("secret", "1", lease=lease, metadata=root)
@@ -428,9 +433,9 @@ def entries_without_effect_count_as_applied(stage):
 
 # Watches and compaction
 
-def watches_continue_across_a_snapshot(stage):
+def test_watches_continue_across_a_snapshot(scenario):
     """etcd 15271 (a watch went back in time), 20290 (a watch from a future revision received older events)."""
-    c = stage.cluster(3, flags=SHORT_LOG)
+    c = scenario.cluster(3, flags=SHORT_LOG)
     leader, behind = c.leader(), c.followers()[0]
     revision = leader.put("u/0", "1").header.revision
     behind.get("u/0")
@@ -440,7 +445,7 @@ def watches_continue_across_a_snapshot(stage):
     current.create(key=b"u/", range_end=b"u0")
     future.create(key=b"u/", range_end=b"u0", start_revision=revision + missed + 2)
     behind.pause()
-    outrun_the_log(leader, missed)
+    write_and_truncate_log(leader, missed)
     behind.resume()
     until("a snapshot is installed", lambda: '"applied snapshot"' in behind.log())
     for key in ("u/1", "u/2"):
@@ -452,9 +457,9 @@ def watches_continue_across_a_snapshot(stage):
     expect([e.kv.key for e in future.next().events] == [b"u/2"], "the watch from a future revision saw older events")
 
 
-def a_deletion_at_the_compacted_revision_is_kept(stage):
+def test_a_deletion_at_the_compacted_revision_is_kept(scenario):
     """etcd 18089 and 19179 (a watch from that revision missed it), 17780 (the revision went back after a crash)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     node.put("k", "1")
     revision = node.call("KV/DeleteRange", key=b"k").header.revision
     node.call("KV/Compact", revision=revision, physical=True)
@@ -465,39 +470,40 @@ def a_deletion_at_the_compacted_revision_is_kept(stage):
         try:
             events = [(e.type, e.kv.mod_revision) for e in stream.next().events]
         except grpc.RpcError as error:
-            events = words(error)
+            events = error_text(error)
         expect(events == [(DELETE_EVENT, revision)], "after %s the watch saw %s" % (step, events))
         restart(node)
 
 
-def a_negative_start_revision_is_refused(stage):
+def test_a_negative_start_revision_is_refused(scenario):
     """etcd 20709."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     node.put("k", "1")
     response = WatchStream(node).create(key=b"k", start_revision=-1)
     expect(response.canceled and "compacted" in response.cancel_reason, "the response is %s" % response)
 
 
-def progress_follows_the_events_of_a_watch(stage):
+def test_progress_follows_the_events_of_a_watch(scenario):
     """etcd 15220 (a requested notification overtook events), 17566 (none for a watch without events), 20066 (the watcher gauge)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     for number in range(50):
         revision = node.put("k", number).header.revision
     for key, count in ((b"k", 50), (b"idle", 0)):
         stream, seen, is_done = WatchStream(node), 0, threading.Event()
         stream.send(create_request=dict(key=key, start_revision=1))
 
-        def ask():
+        def request_progress():
             # A request is dropped while the watch is catching up.
             while not is_done.is_set():
                 stream.send(progress_request={})
                 is_done.wait(0.01)
-        asker = threading.Thread(target=ask, daemon=True)
-        asker.start()
+        requester = threading.Thread(target=request_progress, daemon=True)
+        requester.start()
+        cleanup.defer(is_done.set)
         while (response := stream.next()).created or response.events:
             seen += len(response.events)
         is_done.set()
-        asker.join()
+        requester.join()
         expect((seen, response.header.revision) == (count, revision), "progress to %d after %d events" % (response.header.revision, seen))
         stream.send(cancel_request=dict(watch_id=0))
         stream.close()
@@ -511,9 +517,9 @@ def learners(node):
     return [member.ID for member in node.call("Cluster/MemberList").members if member.isLearner]
 
 
-def a_learner_stays_one_until_it_is_promoted(stage):
+def test_a_learner_stays_one_until_it_is_promoted(scenario):
     """etcd 21737 (an update promoted it), 19563 and 20797 (the promotion was not stored)."""
-    c = start(stage, flags=["--snapshot-count", "3"])
+    c = start(scenario, flags=["--snapshot-count", "3"])
     learner = c.add(2, learner=True)
     until("the learner has joined", lambda: learner.rejoin() or learner.status().isLearner)
     c[1].call("Cluster/MemberUpdate", ID=learner.member, peerURLs=[learner.peer_url])
@@ -528,9 +534,9 @@ def a_learner_stays_one_until_it_is_promoted(stage):
         expect(learners(node) == [], "%s forgot the promotion" % node.name)
 
 
-def force_new_cluster_removes_voters_and_learners(stage):
+def test_force_new_cluster_removes_voters_and_learners(scenario):
     """etcd 20896 and 12288 (a learner that only a snapshot names), 20339 (a member whose addition was the last entry)."""
-    c = start(stage, flags=["--snapshot-count", "3"])
+    c = start(scenario, flags=["--snapshot-count", "3"])
     node = c[1]
     for port, is_learner, later_writes in ((1, True, 20), (2, False, 0)):
         node.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:%d" % port], isLearner=is_learner)
@@ -572,9 +578,9 @@ class RecordingProxy:
             target.close()
 
 
-def a_follower_forwards_a_promotion_with_its_token(stage):
+def test_a_follower_forwards_a_promotion_with_its_token(scenario):
     """etcd 20874 and 21494: an etcd leader checks the caller of a forwarded promotion, so it needs the token."""
-    c = stage.unstarted(2, flags={"all": QUICK + ["--strict-reconfig-check=false"]})
+    c = scenario.unstarted(2, flags={"all": FAST_BCRYPT + ["--strict-reconfig-check=false"]})
     leader, follower = c[1], c[2]
     proxy = RecordingProxy((leader.host, PEER_PORT), (leader.host, PEER_PORT + 10))
     c.extra[(leader.kind, 1)] = ["--listen-peer-urls", "http://%s:%d" % proxy.target]
@@ -589,30 +595,30 @@ def a_follower_forwards_a_promotion_with_its_token(stage):
     expect(requests and all("\r\nAuthorization: %s\r\n" % root[0][1] in r for r in requests), "the leader received %s" % requests)
 
 
-def only_the_leader_reports_the_time_left_of_a_lease(stage):
+def test_only_the_leader_reports_the_time_left_of_a_lease(scenario):
     """etcd 17704: a member that is not the leader does not know the remaining TTL, and must reject a forwarded request."""
-    c = start(stage, 2)
+    c = start(scenario, 2)
     leader, follower = c.leader(), c.followers()[0]
     lease = follower.call("Lease/LeaseGrant", TTL=600).ID
     request = field(1, field(1, lease))
-    expect(post_to_peer(leader, "/leases/internal", request)[0] == 200, "the leader answers")
+    expect(post_to_peer(leader, "/leases/internal", request)[0] == 200, "the leader responds")
     status, body = post_to_peer(follower, "/leases/internal", request)
-    expect(status not in (200, 404), "the follower answered %d %r" % (status, body))
+    expect(status not in (200, 404), "the follower responded with %d %r" % (status, body))
 
 
-def requests_of_peers_are_bounded(stage):
+def test_requests_of_peers_are_bounded(scenario):
     """etcd 22147 (bodies of lease requests) and 22145 (the message in front of a snapshot)."""
-    node = start(stage)[1]
+    node = start(scenario)[1]
     for path in ("/leases", "/leases/internal"):
         status, _ = post_to_peer(node, path, bytes((1 << 20) + 1))
-        expect(status == 413, "%s answered %d" % (path, status))
+        expect(status == 413, "%s responded with %d" % (path, status))
     status, body = post_to_peer(node, "/raft/snapshot", struct.pack(">Q", (64 << 20) + 1))
     expect(status == 400 and b"too long" in body, "a long snapshot message: %d %r" % (status, body))
 
 
-def a_joining_member_follows_no_redirect(stage):
+def test_a_joining_member_follows_no_redirect(scenario):
     """etcd 16986."""
-    c = stage.unstarted(2)
+    c = scenario.unstarted(2)
     paths = []
 
     class Redirect(http.server.BaseHTTPRequestHandler):
@@ -632,29 +638,29 @@ def a_joining_member_follows_no_redirect(stage):
     expect(set(paths) == {"/members"}, "it requested %s" % paths)
 
 
-def spellings_of_an_ipv6_address_are_one_peer(stage):
+def test_spellings_of_an_ipv6_address_are_one_peer(scenario):
     """etcd 15187."""
-    start(stage, flags=["--initial-cluster", "n1=http://[0:0::0001]:1", "--initial-advertise-peer-urls", "http://[::1]:1"])
+    start(scenario, flags=["--initial-cluster", "n1=http://[0:0::0001]:1", "--initial-advertise-peer-urls", "http://[::1]:1"])
 
 
 # Tools
 
-def tools_handle_their_arguments(stage):
+def test_tools_handle_their_arguments(scenario):
     """etcd 21403 (single quotes), 21769 (a missing file), 20121 (options in the environment), 14434 (move-leader with several
     endpoints), 21532 (--cluster with authentication)."""
-    c = start(stage, 2)
+    c = start(scenario, 2)
     leader, follower = c.leader(), c.followers()[0]
     endpoints = {"ETCDCTL_ENDPOINTS": follower.client_url + "," + leader.client_url}
 
     def ctl(*arguments, stdin=""):
-        done = tool(stage, "ctl", *arguments, stdin=stdin, environment=endpoints)
+        done = tool(scenario, "ctl", *arguments, stdin=stdin, environment=endpoints)
         expect(done.returncode == 0, "%s: %s" % (" ".join(arguments), done.stderr))
         return done.stdout + done.stderr
     ctl("txn", stdin="\nput k 'a quoted value'\n\n\n")
     expect(leader.get("k") == b"a quoted value", "the value is %r" % leader.get("k"))
     missing = os.path.join(c.directory, "missing")
     for arguments in (["snapshot", "status", missing], ["hashkv", missing], ["defrag", "--data-dir", missing]):
-        done = tool(stage, "util", *arguments)
+        done = tool(scenario, "util", *arguments)
         expect(done.returncode == 1 and missing in done.stderr and not os.path.exists(missing), "%s: %s" % (arguments, done))
     expect(ctl("endpoint", "health").count("is healthy") == 2, "both endpoints are healthy")
     ctl("move-leader", "%x" % follower.id)
@@ -666,10 +672,10 @@ def tools_handle_their_arguments(stage):
 
 # The index
 
-def the_history_names_only_tests_that_exist(stage):
+def test_the_history_names_only_tests_that_exist():
     """A reference in docs/spec/etcd-history.md is `FILE: NAME`, with the file's path below Tests."""
-    tests = os.path.join(HERE, "..")
-    with open(os.path.join(tests, "..", "docs", "spec", "etcd-history.md")) as file:
+    tests = os.path.join(ROOT, "Tests")
+    with open(os.path.join(ROOT, "docs", "spec", "etcd-history.md")) as file:
         page = file.read()
     references = set(re.findall(r"`(\w+/[\w/]+\.(?:swift|py|txt))(?:: ([^`]+))?`", page))
     definitions = {"swift": "func `%s`", "py": "\ndef %s(", "txt": "# %s\n"}
@@ -682,32 +688,10 @@ def the_history_names_only_tests_that_exist(stage):
                 if definitions[path.rsplit(".", 1)[1]] % name not in file.read():
                     missing.append("%s: %s" % (path, name))
     expect(not missing, "these tests do not exist: %s" % missing)
-    unlisted = [s.__name__ for s in SCENARIOS if ("BlackBox/regressions.py", s.__name__) not in references]
-    expect(not unlisted, "these scenarios are not in the table: %s" % unlisted)
-    with open(os.path.join(tests, "..", "Sources", "Core", "Levels", "Level.swift")) as file:
-        reported = [".".join(parts) for parts in re.findall(r"release: ClusterVersion\((\d+), (\d+), (\d+)\)", file.read())]
+    unlisted = [name for name in globals() if name.startswith("test_") and ("Integration/test_etcd_regressions.py", name) not in references]
+    expect(not unlisted, "these tests are not in the table: %s" % unlisted)
+    sources = "".join(path.read_text() for path in sorted(pathlib.Path(ROOT, "Sources/Store/Compatibility").rglob("*.swift")))
+    reported = [".".join(parts) for parts in re.findall(r"release: ClusterVersion\((\d+), (\d+), (\d+)\)", sources)]
     reviewed = re.search(r"Reviewed through: (.*)", page).group(1)
     expect(reported and reported == re.findall(r"\d+\.\d+\.\d+", reviewed), "we report %s, but reviewed %s" % (reported, reviewed))
-    return "%d references" % len(references)
-
-
-SCENARIOS = [
-    watches_continue_across_a_snapshot, permissions_survive_a_snapshot_and_a_restart, transactions_need_every_permission,
-    every_method_checks_its_caller, leases_are_guarded_by_their_keys, watches_need_permission_for_their_whole_range,
-    invalid_grants_are_refused, incomplete_tokens_are_refused_and_no_secret_is_logged, websockets_accept_bearer_tokens,
-    revoked_certificates_are_refused_by_every_listener,
-    an_outdated_token_stays_refused,
-    nospace_refuses_nested_puts,
-    a_full_store_serves_what_needs_no_space,
-    ranges_decide_about_transactions_at_3_7,
-    entries_without_effect_count_as_applied, a_deletion_at_the_compacted_revision_is_kept, a_negative_start_revision_is_refused,
-    progress_follows_the_events_of_a_watch, a_learner_stays_one_until_it_is_promoted, force_new_cluster_removes_voters_and_learners,
-    a_follower_forwards_a_promotion_with_its_token,
-    only_the_leader_reports_the_time_left_of_a_lease,
-    requests_of_peers_are_bounded, a_joining_member_follows_no_redirect, spellings_of_an_ipv6_address_are_one_peer,
-    tools_handle_their_arguments,
-    the_history_names_only_tests_that_exist,
-]
-
-if __name__ == "__main__":
-    scenario_main(SCENARIOS, jobs=3)
+    print("%d references" % len(references))

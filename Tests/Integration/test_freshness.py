@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks docs/spec/freshness.md: writes through one member, and immediately reads from another one whose disk is slow."""
 
 import itertools
@@ -8,7 +7,9 @@ import threading
 
 import grpc
 
-from cluster import HERE, expect, scenario_main, until, words
+from harness import ROOT
+from harness.checks import expect
+from harness.cluster import error_text, until
 
 SLOW_DISK = "log.sync=delay:150@1+"
 QUOTAS, LIST_QUOTAS = b"covey.io/quotas/", "/coveypb.Quotas/List"
@@ -17,9 +18,9 @@ OTHER_SERVICES = ("Agent.", "Enrolment.")
 PORTS = itertools.count(2)
 
 
-def with_slow_member(stage):
+def with_slow_member(scenario):
     """Yields a cluster, a fast follower and the slow member: first as a follower, then as the leader."""
-    c = stage.unstarted(3, flags={"covey": ["--bcrypt-cost", "4"]})
+    c = scenario.unstarted(3, flags={"covey": ["--bcrypt-cost", "4"]})
     for node in c:
         node.start("new", list(c), failpoints=SLOW_DISK if node is c[3] else None)
     c.ready()
@@ -36,8 +37,8 @@ def renew(node, *leases):
     return [r.TTL for r in responses]
 
 
-def reads_are_current(stage):
-    for number, (c, fast, slow) in enumerate(with_slow_member(stage)):
+def test_reads_are_current(scenario):
+    for number, (c, fast, slow) in enumerate(with_slow_member(scenario)):
         key = b"key %d" % number
         fast.put(key, "range")
         expect(slow.get(key) == b"range", "Range")
@@ -89,13 +90,13 @@ def check_authentication(fast, slow, user):
     expect(not slow.call("Auth/AuthStatus").enabled, "AuthStatus")
 
 
-def leases_are_current(stage):
-    for c, fast, slow in with_slow_member(stage):
-        for asked in (slow, fast):
+def test_leases_are_current(scenario):
+    for c, fast, slow in with_slow_member(scenario):
+        for target in (slow, fast):
             lease = fast.call("Lease/LeaseGrant", TTL=600).ID
-            expect(renew(asked, lease, 12345, lease) == [600, 0, 600], "a lease that was just granted is renewed at %s" % asked.name)
+            expect(renew(target, lease, 12345, lease) == [600, 0, 600], "a lease that was just granted is renewed at %s" % target.name)
             fast.call("Lease/LeaseRevoke", ID=lease)
-            expect(renew(asked, lease) == [0], "a lease that was just revoked is not renewed at %s" % asked.name)
+            expect(renew(target, lease) == [0], "a lease that was just revoked is not renewed at %s" % target.name)
         lease = fast.call("Lease/LeaseGrant", TTL=600).ID
         expect(slow.call("Lease/LeaseTimeToLive", ID=lease).TTL > 0, "TimeToLive after a grant")
         fast.put("leased", "1", lease=lease)
@@ -106,20 +107,20 @@ def leases_are_current(stage):
         expect(lease in [status.ID for status in slow.call("Lease/LeaseLeases").leases], "Leases")
 
 
-def lease_calls_survive_elections(stage):
+def test_lease_calls_survive_elections(scenario):
     """Lease calls succeed during leader changes, also when the forwarding member becomes the leader."""
-    c = stage.cluster(3)
+    c = scenario.cluster(3)
     lease = c[1].call("Lease/LeaseGrant", TTL=600).ID
     done, problems = threading.Event(), []
 
-    def ask(node):
+    def query(node):
         try:
             while not done.is_set():
                 expect(renew(node, *[lease] * 5) == [600] * 5, "renewed")
                 expect(node.call("Lease/LeaseTimeToLive", ID=lease, seconds=30).TTL > 0, "has time left")
         except Exception as error:  # noqa: BLE001: reported by the scenario's thread
-            problems.append(words(error) if isinstance(error, grpc.RpcError) else repr(error))
-    threads = [threading.Thread(target=ask, args=(node,)) for node in c]
+            problems.append(error_text(error) if isinstance(error, grpc.RpcError) else repr(error))
+    threads = [threading.Thread(target=query, args=(node,)) for node in c]
     for thread in threads:
         thread.start()
     try:
@@ -132,27 +133,27 @@ def lease_calls_survive_elections(stage):
     expect(not problems, str(problems))
 
 
-def large_revocations_are_atomic(stage):
-    node, count = stage.cluster(1, flags={"covey": ["--max-txn-ops", "5000"]})[1], 40_000
+def test_large_revocations_are_atomic(scenario):
+    node, count = scenario.cluster(1, flags={"covey": ["--max-txn-ops", "5000"]})[1], 40_000
     lease = node.call("Lease/LeaseGrant", TTL=600).ID
     for start in range(0, count, 5000):
         node.call("KV/Txn", success=[{"request_put": dict(key=b"%06d" % i, lease=lease)} for i in range(start, start + 5000)], seconds=60)
-    request, response = node.cluster.programs.methods["/etcdserverpb.Lease/LeaseTimeToLive"]
-    ask = node.open().unary_unary("/etcdserverpb.Lease/LeaseTimeToLive", request.SerializeToString, response.FromString)
+    request, response = node.cluster.env.methods["/etcdserverpb.Lease/LeaseTimeToLive"]
+    query = node.open().unary_unary("/etcdserverpb.Lease/LeaseTimeToLive", request.SerializeToString, response.FromString)
     revocation = threading.Thread(target=lambda: node.call("Lease/LeaseRevoke", ID=lease, seconds=60))
     revocation.start()
     seen = set()
     while (False, 0) not in seen:
         # Several at a time, so that some arrive between the slices of the revocation.
-        for pending in [ask.future(request(ID=lease, keys=True), timeout=60) for _ in range(8)]:
+        for pending in [query.future(request(ID=lease, keys=True), timeout=60) for _ in range(8)]:
             seen.add((pending.result().TTL > 0, len(pending.result().keys)))
     revocation.join()
     expect(seen <= {(True, count), (False, 0)}, "all keys or none: %s" % sorted(seen))
 
 
-def watches_never_go_back(stage):
+def test_watch_progress_is_never_below_the_start_revision(scenario):
     """A client that moves from a member that is ahead watches from a revision that this member does not have yet."""
-    node = stage.cluster(1, flags={"covey": ["--watch-progress-notify-interval", "100ms"]})[1]
+    node = scenario.cluster(1, flags={"covey": ["--watch-progress-notify-interval", "100ms"]})[1]
     start, request, done = node.put("other", "1").header.revision + 3, node.type("Watch/Watch"), threading.Event()
 
     def requests():
@@ -172,15 +173,9 @@ def watches_never_go_back(stage):
         done.set()
 
 
-def every_method_is_specified(stage):
-    with open(os.path.join(HERE, "../../docs/spec/freshness.md")) as file:
+def test_every_method_is_specified(scenario):
+    with open(os.path.join(ROOT, "docs/spec/freshness.md")) as file:
         named = set(re.findall(r"`(\w+\.\w+)`", file.read()))
-    methods = {path.split(".")[-1].replace("/", ".") for path in stage.programs.methods}
+    methods = {path.split(".")[-1].replace("/", ".") for path in scenario.env.methods}
     missing = sorted(method for method in methods - named if not method.startswith(OTHER_SERVICES))
     expect(not missing, "docs/spec/freshness.md does not list %s" % missing)
-
-
-if __name__ == "__main__":
-    scenario_main([
-        reads_are_current, leases_are_current, lease_calls_survive_elections, large_revocations_are_atomic, watches_never_go_back,
-        every_method_is_specified])

@@ -1,21 +1,23 @@
 """Compares Covey's `grpc-proxy start` with etcd's, and tests namespaces, TLS and failures of its endpoints."""
 
-import argparse
 import json
 import os
 import re
-import shlex
 import signal
 import ssl
 import subprocess
-import tempfile
 import threading
 import urllib.error
 import urllib.request
 
-from peers import UNLIMITED, Checks, Server, becomes_true, compile_protos, free_ports, launch
+import grpc
+import pytest
 
-check = Checks()
+from harness.addresses import free_ports
+from harness.checks import expect
+from harness.server import UNLIMITED, Server, becomes_true, launch
+
+pytestmark = pytest.mark.background
 
 # Arguments of etcdctl commands whose output is compared.
 COMMANDS = [
@@ -29,19 +31,19 @@ COMMANDS = [
     ["user", "list"], ["role", "get", "none"], ["auth", "status"], ["alarm", "list"], ["compact", "3"], ["compact", "3"],
     ["get", "a", "--rev=2"], ["lock", "l", "echo", "held"], ["get", "", "--prefix", "--keys-only"],
 ]
-ENDLESS = {"watch"}
+STREAMING = {"watch"}
 
 
 class Proxy:
-    def __init__(self, command, endpoint, folder, *more):
+    def __init__(self, command, endpoint, directory, *more):
         self.port, self.metrics = free_ports(2)
         self.address = "127.0.0.1:%d" % self.port
-        self.log = os.path.join(folder, "proxy-%d.log" % self.port)
+        self.log = os.path.join(directory, "proxy-%d.log" % self.port)
         with open(self.log, "wb") as log:
             self.process = launch(
                 command + ["grpc-proxy", "start", "--endpoints", endpoint, "--listen-addr", self.address,
-                           "--advertise-client-url", self.address, "--data-dir", os.path.join(folder, "proxy")] + list(more),
-                log, cwd=folder)
+                           "--advertise-client-url", self.address, "--data-dir", os.path.join(directory, "proxy")] + list(more),
+                log, cwd=directory)
         if not becomes_true(lambda: "started gRPC proxy" in self.text, self.process):
             raise RuntimeError("the proxy did not start:\n" + self.text)
 
@@ -54,8 +56,8 @@ class Proxy:
         """Returns status and body. `tls` is the client's SSL context, for a proxy that uses TLS."""
         url = "%s://127.0.0.1:%d%s" % ("https" if tls else "http", port or self.port, path)
         try:
-            with urllib.request.urlopen(url, timeout=10, context=tls) as answer:
-                return answer.status, answer.read().decode()
+            with urllib.request.urlopen(url, timeout=10, context=tls) as response:
+                return response.status, response.read().decode()
         except urllib.error.HTTPError as error:
             return error.code, error.read().decode()
 
@@ -65,14 +67,14 @@ class Proxy:
         return self.process.wait(30)
 
 
-def said(ctl, address, words):
+def run_etcdctl(ctl, address, args):
     """Returns etcdctl's exit status and output, with cluster-specific values masked."""
     given = None
-    if not isinstance(words[-1], str) or "\n" in words[-1]:
-        words, given = words[:-1], words[-1]
-    command = [ctl, "--endpoints", address, "--command-timeout=10s"] + words
+    if not isinstance(args[-1], str) or "\n" in args[-1]:
+        args, given = args[:-1], args[-1]
+    command = [ctl, "--endpoints", address, "--command-timeout=10s"] + args
     environment = dict(os.environ, ETCDCTL_API="3")
-    if words[0] in ENDLESS:
+    if args[0] in STREAMING:
         # Read the existing events, then kill the watch.
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment)
         lines = [process.stdout.readline() for _ in range(6)]
@@ -90,37 +92,56 @@ def said(ctl, address, words):
     return result.returncode, text
 
 
-def compared(ours, real, member, other, folder):
-    ctl = real + "/etcdctl"
-    proxies = [Proxy(ours, member.url, folder), Proxy([real + "/etcd"], other.url, folder)]
-    for words in COMMANDS:
-        answers = [said(ctl, proxy.address, words) for proxy in proxies]
-        check(answers[0] == answers[1], "%s through both proxies" % " ".join(words[:3]), "%s\n%s" % tuple(answers))
+@pytest.fixture
+def covey(env):
+    return env.commands["covey"]
+
+
+@pytest.fixture
+def methods(env):
+    return env.methods
+
+
+@pytest.fixture
+def member(env):
+    return Server(env.server, [])
+
+
+@pytest.fixture
+def etcd_member(etcd35):
+    return Server(etcd35 + "/etcd", [])
+
+
+def test_commands_match_etcds_proxy(covey, etcd35, member, etcd_member, directory):
+    ctl = etcd35 + "/etcdctl"
+    proxies = [Proxy(covey, member.url, directory), Proxy([etcd35 + "/etcd"], etcd_member.url, directory)]
+    for args in COMMANDS:
+        responses = [run_etcdctl(ctl, proxy.address, args) for proxy in proxies]
+        expect(responses[0] == responses[1], "%s through both proxies" % " ".join(args[:3]), "%s\n%s" % tuple(responses))
     for path in ("/health", "/proxy/health"):
-        answers = [proxy.get(path) for proxy in proxies]
-        check([code for code, _ in answers] == [200, 200], path, answers)
-        check(json.loads(answers[0][1]) == json.loads(answers[1][1]), path, answers)
-    check("etcd_server_has_leader 1" in proxies[0].get("/metrics")[1], "/metrics are a member's")
-    check("grpc_server_started_total" in proxies[0].get("/proxy/metrics")[1], "/proxy/metrics are the proxy's")
-    check(proxies[0].get("/nothing")[0] == 404, "an unknown page")
+        responses = [proxy.get(path) for proxy in proxies]
+        expect([code for code, _ in responses] == [200, 200], path, responses)
+        expect(json.loads(responses[0][1]) == json.loads(responses[1][1]), path, responses)
+    expect("etcd_server_has_leader 1" in proxies[0].get("/metrics")[1], "/metrics are a member's")
+    expect("grpc_server_started_total" in proxies[0].get("/proxy/metrics")[1], "/proxy/metrics are the proxy's")
+    expect(proxies[0].get("/nothing")[0] == 404, "an unknown page")
     for proxy in proxies:
         proxy.stop()
-    check("started gRPC proxy" in proxies[0].text and proxies[0].process.returncode == -signal.SIGTERM, "ends by its signal")
+    expect("started gRPC proxy" in proxies[0].text and proxies[0].process.returncode == -signal.SIGTERM, "ends by its signal")
 
 
-def crossed(ours, real, member, other, folder):
+def test_proxies_work_across_implementations(covey, etcd35, member, etcd_member, directory):
     """Covey's proxy works in front of an etcd member, and etcd's proxy in front of a Covey member."""
-    for command, target in ((ours, other), ([real + "/etcd"], member)):
-        proxy = Proxy(command, target.url, folder)
-        for words in (["put", "crossed", "1"], ["get", "crossed"], ["del", "crossed"]):
-            code, text = said(real + "/etcdctl", proxy.address, words)
-            check(code == 0, "%s across" % words[0], text)
+    for command, target in ((covey, etcd_member), ([etcd35 + "/etcd"], member)):
+        proxy = Proxy(command, target.url, directory)
+        for args in (["put", "crossed", "1"], ["get", "crossed"], ["del", "crossed"]):
+            code, text = run_etcdctl(etcd35 + "/etcdctl", proxy.address, args)
+            expect(code == 0, "%s across" % args[0], text)
         proxy.stop()
 
 
-def namespaces(ours, real, member, folder, methods):
-    import grpc
-    proxy = Proxy(ours, member.url, folder, "--namespace", "/ns/")
+def test_namespace(covey, etcd35, member, directory, methods):
+    proxy = Proxy(covey, member.url, directory, "--namespace", "/ns/")
     inside, outside = (grpc.insecure_channel(address, UNLIMITED) for address in (proxy.address, member.url.split("//")[1]))
 
     def call(channel, method, **fields):
@@ -134,13 +155,13 @@ def namespaces(ours, real, member, folder, methods):
     call(outside, "/etcdserverpb.KV/Put", key=b"/ns0", value=b"behind")
     for name in (b"k1", b"k2", b"\xff"):
         call(inside, "/etcdserverpb.KV/Put", key=name, value=name)
-    check(keys(outside, b"/ns/", b"/ns0") == [b"/ns/k1", b"/ns/k2", b"/ns/\xff"], "keys lie behind the prefix")
-    check(keys(inside, b"\0", b"\0") == [b"k1", b"k2", b"\xff"], "everything is what is behind the prefix")
-    check(keys(inside, b"k1", b"k2") == [b"k1"], "a range")
-    check(keys(inside, b"k2", b"\0") == [b"k2", b"\xff"], "from a key on")
+    expect(keys(outside, b"/ns/", b"/ns0") == [b"/ns/k1", b"/ns/k2", b"/ns/\xff"], "keys lie behind the prefix")
+    expect(keys(inside, b"\0", b"\0") == [b"k1", b"k2", b"\xff"], "everything is what is behind the prefix")
+    expect(keys(inside, b"k1", b"k2") == [b"k1"], "a range")
+    expect(keys(inside, b"k2", b"\0") == [b"k2", b"\xff"], "from a key on")
     done = call(inside, "/etcdserverpb.KV/DeleteRange", key=b"k2", range_end=b"\0", prev_kv=True)
-    check([pair.key for pair in done.prev_kvs] == [b"k2", b"\xff"], "deleted pairs have their own names")
-    check(keys(outside, b"/ns", b"/nt") == [b"/ns", b"/ns/k1", b"/ns0"], "others are left alone")
+    expect([pair.key for pair in done.prev_kvs] == [b"k2", b"\xff"], "deleted pairs have their own names")
+    expect(keys(outside, b"/ns", b"/nt") == [b"/ns", b"/ns/k1", b"/ns0"], "others are left alone")
     watch_request, watch_response = methods["/etcdserverpb.Watch/Watch"]
     ended = threading.Event()
 
@@ -154,79 +175,75 @@ def namespaces(ours, real, member, folder, methods):
     stream = inside.stream_stream("/etcdserverpb.Watch/Watch", watch_request.SerializeToString, watch_response.FromString)(
         requests(), timeout=30)
     seen = []
-    for answer in stream:
-        seen += [event.kv.key for event in answer.events]
+    for response in stream:
+        seen += [event.kv.key for event in response.events]
         if len(seen) >= 5:
             break
     ended.set()
     stream.cancel()
-    check(seen == [b"k1", b"k2", b"\xff", b"k2", b"\xff"], "a watch sees its own keys only", seen)
+    expect(seen == [b"k1", b"k2", b"\xff", b"k2", b"\xff"], "a watch sees its own keys only", seen)
     try:
         call(inside, "/etcdserverpb.KV/Put", key=b"", value=b"x")
-        check(False, "an empty key is refused")
+        expect(False, "an empty key is refused")
     except grpc.RpcError as error:
-        check(error.details() == "etcdserver: key is not provided", "an empty key is refused", error.details())
+        expect(error.details() == "etcdserver: key is not provided", "an empty key is refused", error.details())
     inside.close()
     outside.close()
     proxy.stop()
 
 
-def heavy(ours, member, folder, methods):
+def test_heavy_load(covey, member, directory, methods):
     """Many concurrent calls, large values, a snapshot, and a call that reaches its deadline."""
-    import grpc
-    proxy = Proxy(ours, member.url, folder)
+    proxy = Proxy(covey, member.url, directory)
     channel = grpc.insecure_channel(proxy.address, UNLIMITED)
     request, response = methods["/etcdserverpb.KV/Put"]
     put = channel.unary_unary("/etcdserverpb.KV/Put", request.SerializeToString, response.FromString)
     futures = [put.future(request(key=b"many/%d" % i, value=bytes(500)), timeout=30) for i in range(2000)]
-    check(len({future.result().header.revision for future in futures}) == 2000, "two thousand calls at once")
+    expect(len({future.result().header.revision for future in futures}) == 2000, "two thousand calls at once")
     put(request(key=b"large", value=bytes(1_400_000)), timeout=30)
     request, response = methods["/etcdserverpb.KV/Range"]
     get = channel.unary_unary("/etcdserverpb.KV/Range", request.SerializeToString, response.FromString)
-    check(len(get(request(key=b"large"), timeout=30).kvs[0].value) == 1_400_000, "a large value")
+    expect(len(get(request(key=b"large"), timeout=30).kvs[0].value) == 1_400_000, "a large value")
     request, response = methods["/etcdserverpb.Maintenance/Snapshot"]
     snapshot = channel.unary_stream("/etcdserverpb.Maintenance/Snapshot", request.SerializeToString, response.FromString)
-    check(sum(len(piece.blob) for piece in snapshot(request(), timeout=60)) % 512 == 32, "a snapshot")
+    expect(sum(len(chunk.blob) for chunk in snapshot(request(), timeout=60)) % 512 == 32, "a snapshot")
     try:
         request, response = methods["/v3lockpb.Lock/Lock"]
         lock = channel.unary_unary("/v3lockpb.Lock/Lock", request.SerializeToString, response.FromString)
         lock(request(name=b"once"), timeout=20)
         lock(request(name=b"once"), timeout=1)
-        check(False, "a second lock waits")
+        expect(False, "a second lock waits")
     except grpc.RpcError as error:
-        check(error.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a call ends at its deadline", error)
+        expect(error.code() == grpc.StatusCode.DEADLINE_EXCEEDED, "a call ends at its deadline", error)
     channel.close()
     proxy.stop()
 
 
-def lost_members(ours, command, folder, methods):
+def test_unreachable_members(env, covey, directory, methods):
     """Reads succeed while one of two endpoints is down, and fail when both are."""
-    import grpc
-    member = Server(command, [])
+    member = Server(env.server, [])
     other = free_ports(1)[0]
-    proxy = Proxy(ours, "127.0.0.1:%d,%s" % (other, member.url), folder)
+    proxy = Proxy(covey, "127.0.0.1:%d,%s" % (other, member.url), directory)
     channel = grpc.insecure_channel(proxy.address, UNLIMITED)
     request, response = methods["/etcdserverpb.KV/Range"]
     get = channel.unary_unary("/etcdserverpb.KV/Range", request.SerializeToString, response.FromString)
     for _ in range(20):
         get(request(key=b"a"), timeout=20)
-    check(True, "an endpoint where nobody listens is passed over")
     member.stop()
     try:
         get(request(key=b"a"), timeout=2)
-        check(False, "no member, no answer")
+        expect(False, "a read fails without a member")
     except grpc.RpcError as error:
-        check(error.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE), "no member, no answer", error)
+        expect(error.code() in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNAVAILABLE), "a read fails without a member", error)
     code, text = proxy.get("/health")
-    check(code == 503 and json.loads(text)["health"] == "false", "/health without a member", text)
+    expect(code == 503 and json.loads(text)["health"] == "false", "/health without a member", text)
     channel.close()
     proxy.stop()
-    member.remove()
 
 
-def secured(ours, real, command, folder):
-    def openssl(*words):
-        subprocess.run(["openssl"] + list(words), check=True, capture_output=True, cwd=folder)
+def test_tls(covey, etcd35, directory):
+    def openssl(*args):
+        subprocess.run(["openssl"] + list(args), check=True, capture_output=True, cwd=directory)
 
     openssl("req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "ca.key", "-out", "ca.pem",
             "-subj", "/CN=ca", "-days", "2")
@@ -237,101 +254,70 @@ def secured(ours, real, command, folder):
                 "-days", "2", "-copy_extensions", "copy")
     client, peer = free_ports(2)
     url, peer_url = "https://127.0.0.1:%d" % client, "http://127.0.0.1:%d" % peer
-    with open(os.path.join(folder, "secure.log"), "wb") as log:
+    with open(os.path.join(directory, "secure.log"), "wb") as log:
         member = launch(
-            command + ["--name", "n1", "--data-dir", os.path.join(folder, "secure"), "--listen-client-urls", url,
+            covey + ["--name", "n1", "--data-dir", os.path.join(directory, "secure"), "--listen-client-urls", url,
                        "--advertise-client-urls", url, "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
-                       "--initial-cluster", "n1=" + peer_url, "--cert-file", folder + "/member.pem", "--key-file",
-                       folder + "/member.key", "--trusted-ca-file", folder + "/ca.pem", "--client-cert-auth"], log)
-    proxy = Proxy(ours, url, folder, "--cacert", folder + "/ca.pem", "--cert", folder + "/nameless.pem", "--key",
-                  folder + "/nameless.key", "--cert-file", folder + "/member.pem", "--key-file", folder + "/member.key",
-                  "--trusted-ca-file", folder + "/ca.pem")
+                       "--initial-cluster", "n1=" + peer_url, "--cert-file", directory + "/member.pem", "--key-file",
+                       directory + "/member.key", "--trusted-ca-file", directory + "/ca.pem", "--client-cert-auth"], log)
+    proxy = Proxy(covey, url, directory, "--cacert", directory + "/ca.pem", "--cert", directory + "/nameless.pem", "--key",
+                  directory + "/nameless.key", "--cert-file", directory + "/member.pem", "--key-file", directory + "/member.key",
+                  "--trusted-ca-file", directory + "/ca.pem")
     result = subprocess.run(
-        [real + "/etcdctl", "--endpoints", "https://" + proxy.address, "--cacert", folder + "/ca.pem", "--cert",
-         folder + "/member.pem", "--key", folder + "/member.key", "--command-timeout=20s", "put", "secret", "1"],
+        [etcd35 + "/etcdctl", "--endpoints", "https://" + proxy.address, "--cacert", directory + "/ca.pem", "--cert",
+         directory + "/member.pem", "--key", directory + "/member.key", "--command-timeout=20s", "put", "secret", "1"],
         capture_output=True, text=True, env=dict(os.environ, ETCDCTL_API="3"))
-    check(result.stdout == "OK\n", "TLS on both sides", result.stderr + proxy.text)
-    tls = ssl.create_default_context(cafile=folder + "/ca.pem")
-    tls.load_cert_chain(folder + "/member.pem", folder + "/member.key")
+    expect(result.stdout == "OK\n", "TLS on both sides", result.stderr + proxy.text)
+    tls = ssl.create_default_context(cafile=directory + "/ca.pem")
+    tls.load_cert_chain(directory + "/member.pem", directory + "/member.key")
     code, text = proxy.get("/proxy/health", tls=tls)
-    check(code == 200, "a proxy that asks for certificates reaches itself", text)
+    expect(code == 200, "a proxy that asks for certificates reaches itself", text)
     proxy.stop()
     member.terminate()
     member.wait()
     named = subprocess.run(
-        ours + ["grpc-proxy", "start", "--endpoints", url, "--cert", folder + "/member.pem", "--key", folder + "/member.key"],
+        covey + ["grpc-proxy", "start", "--endpoints", url, "--cert", directory + "/member.pem", "--key", directory + "/member.key"],
         capture_output=True, text=True)
-    check(named.returncode == 1 and "cert has non empty Common Name" in named.stderr, "a certificate with a name", named.stderr)
+    expect(named.returncode == 1 and "cert has non empty Common Name" in named.stderr, "a certificate with a name", named.stderr)
 
 
-def refused(ours):
-    for words, text in (
+def test_invalid_flags(covey):
+    for args, text in (
             (["--resolver-prefix", "x"], "invalid resolver-ttl 0"), (["--resolver-ttl", "5"], 'invalid resolver-prefix ""'),
             (["--resolver-ttl", "5", "--resolver-prefix", "x", "--advertise-client-url", ""], 'invalid advertise-client-url ""'),
             (["--listen-addr", "nothing"], "failed to validate listen address"), (["--metrics-addr", "x:1"], "is not a URL"),
             (["--cert-file", "x"], "--cert-file and --key-file"), (["--nonsense"], "unknown flag: --nonsense")):
-        result = subprocess.run(ours + ["grpc-proxy", "start"] + words, capture_output=True, text=True, timeout=60)
-        check(result.returncode == 1 and text in result.stderr, " ".join(words), result.stderr)
+        result = subprocess.run(covey + ["grpc-proxy", "start"] + args, capture_output=True, text=True, timeout=60)
+        expect(result.returncode == 1 and text in result.stderr, " ".join(args), result.stderr)
 
 
-def followed(ours, member, folder):
+def test_endpoint_auto_sync(covey, member, directory):
     """The proxy starts with a dead endpoint and an alias of the member, and switches to the member's advertised URL."""
     known = "127.0.0.1:%d,localhost:%d" % (free_ports(1)[0], member.client)
-    proxy = Proxy(ours, known, folder, "--endpoints-auto-sync-interval", "50ms")
+    proxy = Proxy(covey, known, directory, "--endpoints-auto-sync-interval", "50ms")
     line = '"endpoints":"%s"' % member.url
-    check(becomes_true(lambda: line in proxy.text, proxy.process), "a proxy follows the cluster's members", proxy.text)
+    expect(becomes_true(lambda: line in proxy.text, proxy.process), "a proxy follows the cluster's members", proxy.text)
     code, text = proxy.get("/health")
-    check(code == 200, "and serves through them", text)
+    expect(code == 200, "and serves through them", text)
     code, text = proxy.get("/metrics")
-    check(code == 200 and "etcd_server_has_leader 1" in text, "and shows their metrics", text[:200])
+    expect(code == 200 and "etcd_server_has_leader 1" in text, "and shows their metrics", text[:200])
     proxy.stop()
 
 
-def registered(ours, real, member, folder):
+def test_proxies_discover_each_other(covey, etcd35, member, directory):
     more = ("--resolver-prefix", "proxies", "--resolver-ttl", "5")
-    proxies = [Proxy(ours, member.url, folder, *more), Proxy([real + "/etcd"], member.url, folder, *more),
-               Proxy(ours, member.url, folder, *more)]
+    proxies = [Proxy(covey, member.url, directory, *more), Proxy([etcd35 + "/etcd"], member.url, directory, *more),
+               Proxy(covey, member.url, directory, *more)]
     addresses = {proxy.address for proxy in proxies}
 
     def listed():
-        result = subprocess.run([real + "/etcdctl", "--endpoints", proxies[0].address, "member", "list", "-w", "json"],
+        result = subprocess.run([etcd35 + "/etcdctl", "--endpoints", proxies[0].address, "member", "list", "-w", "json"],
                                 capture_output=True, text=True, env=dict(os.environ, ETCDCTL_API="3"))
         return {url for one in json.loads(result.stdout)["members"] for url in one["clientURLs"]} if result.returncode == 0 else set()
 
-    check(becomes_true(lambda: listed() == addresses, proxies[0].process), "proxies of both kinds find each other", listed())
+    expect(becomes_true(lambda: listed() == addresses, proxies[0].process), "proxies of both kinds find each other", listed())
     proxies[2].process.kill()
     proxies[2].process.wait()
-    check(becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "one that ended is forgotten", listed())
+    expect(becomes_true(lambda: listed() == addresses - {proxies[2].address}, proxies[0].process), "one that ended is forgotten", listed())
     for proxy in proxies[:2]:
         proxy.stop()
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", required=True)
-    parser.add_argument("--real", required=True)
-    parser.add_argument("--protos", required=True)
-    options = parser.parse_args()
-    ours = shlex.split(options.server)
-    with tempfile.TemporaryDirectory(prefix="covey-proxy-") as folder:
-        methods = compile_protos(options.protos, folder)
-        refused(ours)
-        member, other = Server(options.server, []), Server(options.real + "/etcd", [])
-        try:
-            compared(ours, options.real, member, other, folder)
-            crossed(ours, options.real, member, other, folder)
-            namespaces(ours, options.real, member, folder, methods)
-            heavy(ours, member, folder, methods)
-            registered(ours, options.real, member, folder)
-            followed(ours, member, folder)
-        finally:
-            member.stop()
-            other.stop()
-            member.remove()
-            other.remove()
-        lost_members(ours, options.server, folder, methods)
-        secured(ours, options.real, ours, folder)
-    print("%d checks hold" % check.held)
-
-
-main()

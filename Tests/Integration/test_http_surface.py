@@ -4,27 +4,30 @@ the values that must agree, and the headers of every kind of response.
 Each side is a cluster of two members, so that peer metrics exist.
 """
 
-import argparse
 import concurrent.futures
 import http.client
 import json
 import os
 import re
-import signal
+import shlex
 import subprocess
-import sys
-import tempfile
 
-from peers import becomes_true, free_ports, launch
+import pytest
+
+from harness.addresses import free_ports
+from harness.checks import Failure, expect
+from harness.server import becomes_true, launch
+
+pytestmark = pytest.mark.background
 
 # Metrics of the Go runtime, which Covey lacks. Its go_threads is the kernel's thread count.
-OF_GO = re.compile(r"go_(?!threads$)")
+GO_RUNTIME = re.compile(r"go_(?!threads$)")
 # Metrics of the v2 store, which Covey does not keep.
-OF_V2 = re.compile(r"etcd_debugging_store_(reads|writes)_total$")
+V2_STORE = re.compile(r"etcd_debugging_store_(reads|writes)_total$")
 # Present but always zero in Covey: an LMDB commit has no such phases.
-OF_BBOLT = re.compile(r"etcd_debugging_disk_backend_commit_(rebalance|spill)_duration_seconds$")
+BBOLT_ONLY = re.compile(r"etcd_debugging_disk_backend_commit_(rebalance|spill)_duration_seconds$")
 # Metrics that only Covey has here: those added after etcd 3.5.1, peer metrics that it exports from the start, and its own.
-MORE = re.compile(
+COVEY_ONLY = re.compile(
     r"(covey_.*"
     r"|etcd_debugging_server_alarms|etcd_disk_wal_write_duration_seconds|etcd_server_feature_enabled|etcd_server_healthcheck"
     r"|etcd_server_healthchecks_total|etcd_debugging_server_watch_send_loop_.*|etcd_server_(range|request)_duration_seconds"
@@ -41,7 +44,7 @@ MUST_HAVE = """
     process_resident_memory_bytes
 """.split()
 # Series that must have exactly the same value after the same load.
-COUNTED_ALIKE = re.compile(
+EQUAL_VALUES = re.compile(
     r"(grpc_server_(started|handled|msg_received|msg_sent)_total\{.*(KV|Lease|Watch|Auth|Cluster|Maintenance)\".*"
     r"|etcd_server_client_requests_total\{.*|etcd_server_apply_duration_seconds_count\{.*version=\"v3\".*"
     r"|etcd_mvcc_(put|delete|txn)_total|etcd_debugging_lease_(granted|revoked|renewed)_total"
@@ -50,31 +53,29 @@ COUNTED_ALIKE = re.compile(
     r"|etcd_mvcc_hash(_rev)?_duration_seconds_count|etcd_disk_backend_(snapshot|defrag)_duration_seconds_count"
     r"|etcd_debugging_auth_revision)$")
 # Exceptions: the number of snapshot chunks differs, and etcd 3.5.1 counts some streams that clients canceled as Unavailable.
-COUNTED_APART = re.compile(r'msg_sent_total\{grpc_method="Snapshot"|handled_total\{grpc_code="(Canceled|Unavailable)"')
+UNEQUAL_VALUES = re.compile(r'msg_sent_total\{grpc_method="Snapshot"|handled_total\{grpc_code="(Canceled|Unavailable)"')
 
-differences, agreed = [], 0
+# Collected rather than raised, so that one run shows all differences.
+differences = []
 
 
-def check(condition, what):
-    global agreed
-    if condition:
-        agreed += 1
-    else:
+def compare(condition, what):
+    if not condition:
         differences.append(what)
 
 
 class Side:
     """Two members of one kind."""
 
-    def __init__(self, name, command, folder):
-        self.name, self.folder, self.processes = name, folder, []
+    def __init__(self, name, command, directory):
+        self.name, self.directory, self.processes = name, directory, []
         ports = free_ports(4)
         self.port, self.peer, other = ports[0], ports[1], ports[2]
         cluster = "a=http://127.0.0.1:%d,b=http://127.0.0.1:%d" % (ports[1], ports[3])
         for member, client, peer in (("a", ports[0], ports[1]), ("b", ports[2], ports[3])):
-            log = open("%s/%s-%s.log" % (folder, name, member), "w")
+            log = open("%s/%s-%s.log" % (directory, name, member), "w")
             args = command + [
-                "--name", member, "--data-dir", "%s/%s-%s" % (folder, name, member), "--metrics", "extensive",
+                "--name", member, "--data-dir", "%s/%s-%s" % (directory, name, member), "--metrics", "extensive",
                 "--listen-client-urls", "http://127.0.0.1:%d" % client, "--advertise-client-urls", "http://127.0.0.1:%d" % client,
                 "--listen-peer-urls", "http://127.0.0.1:%d" % peer, "--initial-advertise-peer-urls",
                 "http://127.0.0.1:%d" % peer, "--initial-cluster", cluster, "--initial-cluster-token", name]
@@ -83,42 +84,42 @@ class Side:
 
     def prepare(self):
         for port in (self.port, self.other):
-            self.wait_for(lambda: self.ask("GET", "/health", port=port)[0] == 200, "serves")
+            self.wait_for(lambda: self.send("GET", "/health", port=port)[0] == 200, "serves")
         # Compare both sides on the leader, so that leader-only metrics have values.
         self.move_leader(self.other)
 
     def wait_for(self, condition, what):
         if not becomes_true(condition, self.processes[0]):
-            with open("%s/%s-a.log" % (self.folder, self.name)) as log:
-                sys.exit("%s: never %s\n%s" % (self.name, what, "".join(log.readlines()[-20:])))
+            with open("%s/%s-a.log" % (self.directory, self.name)) as log:
+                raise Failure("%s: never %s\n%s" % (self.name, what, "".join(log.readlines()[-20:])))
 
     def move_leader(self, other):
-        status = json.loads(self.ask("POST", "/v3/maintenance/status", body="{}")[2])
+        status = json.loads(self.send("POST", "/v3/maintenance/status", body="{}")[2])
         if status["leader"] == status["header"]["member_id"]:
             return
         body = json.dumps({"targetID": status["header"]["member_id"]})
         self.wait_for(
-            lambda: self.ask("POST", "/v3/maintenance/transfer-leadership", body=body, port=other)[0] == 200, "hands over")
+            lambda: self.send("POST", "/v3/maintenance/transfer-leadership", body=body, port=other)[0] == 200, "hands over")
         self.wait_for(lambda: self.metrics()[1].get("etcd_server_is_leader") == 1, "leads")
 
-    def ask(self, method, path, body=None, headers=(), port=None):
+    def send(self, method, path, body=None, headers=(), port=None):
         connection = http.client.HTTPConnection("127.0.0.1", port or self.port, timeout=20)
         connection.request(method, path, body=body, headers=dict(headers))
-        answer = connection.getresponse()
-        data = answer.read()
+        response = connection.getresponse()
+        data = response.read()
         connection.close()
-        return answer.status, answer.getheaders(), data.decode("utf8", "replace")
+        return response.status, response.getheaders(), data.decode("utf8", "replace")
 
-    def control(self, etcdctl, *words, stdin=None):
+    def control(self, etcdctl, *args, stdin=None):
         result = subprocess.run(
-            [etcdctl, "--endpoints", "127.0.0.1:%d" % self.port, "--dial-timeout=60s", "--command-timeout=60s"] + list(words),
+            [etcdctl, "--endpoints", "127.0.0.1:%d" % self.port, "--dial-timeout=60s", "--command-timeout=60s"] + list(args),
             input=stdin, capture_output=True, text=True, env=dict(os.environ, ETCDCTL_API="3"), timeout=120)
         if result.returncode != 0:
-            sys.exit("%s: etcdctl %s: %s" % (self.name, " ".join(words), result.stderr))
+            raise Failure("%s: etcdctl %s: %s" % (self.name, " ".join(args), result.stderr))
         return result.stdout
 
-    def load(self, etcdctl, folder):
-        run = lambda *words, **more: self.control(etcdctl, *words, **more)
+    def load(self, etcdctl, directory):
+        run = lambda *args, **more: self.control(etcdctl, *args, **more)
         for i in range(5):
             run("put", "k%d" % (i % 3), "value%d" % i)
         run("get", "k1")
@@ -133,38 +134,32 @@ class Side:
         run("txn", stdin='value("k1") = "value4"\n\nput a b\n\nput c d\n\n')
         run("compact", "5", "--physical")
         run("defrag")
-        run("snapshot", "save", "%s/%s.db" % (folder, self.name))
+        run("snapshot", "save", "%s/%s.db" % (directory, self.name))
         run("endpoint", "hashkv")
         run("endpoint", "status")
         run("member", "list")
         run("user", "add", "root:secret")
         run("role", "add", "r")
-        self.ask("POST", "/v3/kv/range", '{"key":"azE="}')
-        self.ask("POST", "/v3/kv/range", '{"key":""}')
-        self.ask("POST", "/v3/maintenance/hash", "{}")
-        self.ask("POST", "/v3/lease/keepalive", '{"ID":"7"}')
+        self.send("POST", "/v3/kv/range", '{"key":"azE="}')
+        self.send("POST", "/v3/kv/range", '{"key":""}')
+        self.send("POST", "/v3/maintenance/hash", "{}")
+        self.send("POST", "/v3/lease/keepalive", '{"ID":"7"}')
 
     def metrics(self):
-        text = self.ask("GET", "/metrics")[2]
+        text = self.send("GET", "/metrics")[2]
         families, series = {}, {}
         for line in text.splitlines():
             if line.startswith("# TYPE "):
                 name, kind = line.split(" ")[2:]
-                check(name not in families, "%s declares %s once" % (self.name, name))
+                compare(name not in families, "%s declares %s once" % (self.name, name))
                 families[name] = kind
             elif line and not line.startswith("#"):
                 match = re.match(r"([^ {]+)(?:\{(.*)\})? (\S+)$", line)
                 if not match:
-                    sys.exit("%s: not a line of metrics: %r" % (self.name, line))
+                    raise Failure("%s: not a line of metrics: %r" % (self.name, line))
                 labels = re.sub(r'(server_id|To|From|Local|Remote|server_go_version|server_version)="[^"]*"', r'\1="X"', match[2] or "")
                 series[match[1] + ("{%s}" % labels if labels else "")] = float(match[3])
         return families, series
-
-    def stop(self):
-        for process in self.processes:
-            process.send_signal(signal.SIGTERM)
-        for process in self.processes:
-            process.wait(20)
 
 
 def family_of(series):
@@ -174,34 +169,34 @@ def family_of(series):
 def compare_metrics(ours, real):
     (our_families, our_series), (real_families, real_series) = ours.metrics(), real.metrics()
     for name, kind in sorted(real_families.items()):
-        if OF_GO.match(name) or OF_V2.match(name):
-            check(name not in our_families, "%s is claimed" % name)
+        if GO_RUNTIME.match(name) or V2_STORE.match(name):
+            compare(name not in our_families, "%s is claimed" % name)
         else:
-            check(our_families.get(name) == kind, "%s is %s, here %s" % (name, kind, our_families.get(name)))
+            compare(our_families.get(name) == kind, "%s is %s, here %s" % (name, kind, our_families.get(name)))
     for name in sorted(set(our_families) - set(real_families)):
-        check(MORE.match(name), "%s is of no release" % name)
+        compare(COVEY_ONLY.match(name), "%s is of no release" % name)
     for name in MUST_HAVE:
-        check(name in our_families, "%s is not there" % name)
+        compare(name in our_families, "%s is not there" % name)
     for series, value in sorted(real_series.items()):
         family = family_of(series)
-        if OF_GO.match(series.split("{")[0]) or OF_V2.match(family) or OF_V2.match(series.split("{")[0]):
+        if GO_RUNTIME.match(series.split("{")[0]) or V2_STORE.match(family) or V2_STORE.match(series.split("{")[0]):
             continue
         # The number of v2 requests depends on when the members published their attributes.
         if 'version="v2"' in series:
             continue
-        check(series in our_series, "%s %s is not there" % (series, value))
+        compare(series in our_series, "%s %s is not there" % (series, value))
         here = our_series.get(series)
         if here is None:
             continue
-        if COUNTED_ALIKE.match(series) and not COUNTED_APART.search(series):
-            check(here == value, "%s is %s, here %s" % (series, value, here))
-        elif value > 0 and "_bucket" not in series and not OF_BBOLT.match(family) and not MAY_BE_ZERO.match(series):
-            check(here > 0, "%s is %s, here 0" % (series, value))
+        if EQUAL_VALUES.match(series) and not UNEQUAL_VALUES.search(series):
+            compare(here == value, "%s is %s, here %s" % (series, value, here))
+        elif value > 0 and "_bucket" not in series and not BBOLT_ONLY.match(family) and not MAY_BE_ZERO.match(series):
+            compare(here > 0, "%s is %s, here 0" % (series, value))
 
 
 # Requests sent to both servers. Not covered: endpoints added after 3.5.1 (/livez), JSON error texts, and tokens while authentication is
 # off.
-ASKED = [
+CLIENT_REQUESTS = [
     ("GET", "/health"), ("HEAD", "/health"), ("POST", "/health", "x"), ("GET", "/health", None, {"Connection": "close"}),
     ("GET", "/version"), ("PUT", "/version", "x"), ("GET", "/metrics"), ("POST", "/metrics", ""), ("HEAD", "/metrics"),
     ("GET", "/nothing"), ("GET", "/"), ("GET", "/v2/keys"), ("OPTIONS", "/x"), ("OPTIONS", "/v3/kv/range"),
@@ -215,16 +210,16 @@ ASKED = [
     ("POST", "/v3/kv/range", '{"key":"YQ=="}', {"Grpc-Timeout": "1x"}),
     ("POST", "/v3/auth/authenticate", '{"name":"a","password":"b"}'),
 ]
-ASKED_OF_PEERS = [
+PEER_REQUESTS = [
     ("GET", "/version"), ("GET", "/members"), ("GET", "/health"), ("GET", "/raft"), ("GET", "/leases"),
     ("GET", "/downgrade/enabled"), ("POST", "/members/promote/1", ""), ("GET", "/members/promote/1"), ("GET", "/nothing"),
 ]
 DATE = re.compile(r"(Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d [A-Z][a-z][a-z] \d{4} \d\d:\d\d:\d\d GMT$")
 
 
-def shown(answer):
+def comparable(response):
     """Returns the comparable parts of a response: the status, the headers except for the body's framing, and fixed-text bodies."""
-    status, headers, body = answer
+    status, headers, body = response
     fields = []
     for name, value in headers:
         if name == "Date":
@@ -237,11 +232,11 @@ def shown(answer):
     return status, sorted(fields), text
 
 
-def compare_answers(ours, real):
-    for port, asked in (("port", ASKED), ("peer", ASKED_OF_PEERS)):
-        for question in asked:
-            here, there = [shown(side.ask(*question, port=getattr(side, port))) for side in (ours, real)]
-            check(here == there, "%s\n  real %s\n  here %s" % (question, there, here))
+def compare_responses(ours, real):
+    for port, requests in (("port", CLIENT_REQUESTS), ("peer", PEER_REQUESTS)):
+        for request in requests:
+            here, there = [comparable(side.send(*request, port=getattr(side, port))) for side in (ours, real)]
+            compare(here == there, "%s\n  real %s\n  here %s" % (request, there, here))
 
 
 # Series whose value depends on timing, and may be zero on one side only.
@@ -252,34 +247,25 @@ MAY_BE_ZERO = re.compile(
     r"|mvcc_range_total|debugging_mvcc_range_total)|grpc_server_|process_|os_fd|promhttp|etcd_server_apply")
 
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--server", required=True)
-    parser.add_argument("--real", required=True, help="the folder of a release: etcd, etcdctl")
-    parser.add_argument("--protos")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="covey-surface-") as folder:
-        sides = []
-        try:
-            for name, command in (("ours", options.server.split(" ")), ("real", [options.real + "/etcd"])):
-                side = Side(name, command, folder)
-                sides.append(side)
+@pytest.fixture
+def sides(env, etcd35, directory):
+    """Covey and etcd after the same load."""
+    differences.clear()
+    both = [Side("ours", shlex.split(env.server35), directory), Side("real", [etcd35 + "/etcd"], directory)]
 
-            def load(side):
-                side.prepare()
-                side.load(options.real + "/etcdctl", folder)
-
-            with concurrent.futures.ThreadPoolExecutor(2) as both:
-                list(both.map(load, sides))
-            compare_metrics(*sides)
-            compare_answers(*sides)
-        finally:
-            for side in sides:
-                side.stop()
-    if differences:
-        sys.exit("\n".join(differences))
-    print("%d comparisons agree" % agreed)
+    def load(side):
+        side.prepare()
+        side.load(etcd35 + "/etcdctl", directory)
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        list(pool.map(load, both))
+    return both
 
 
-if __name__ == "__main__":
-    main()
+def test_metrics_match_etcd(sides):
+    compare_metrics(*sides)
+    expect(not differences, "\n".join(differences))
+
+
+def test_http_responses_match_etcd(sides):
+    compare_responses(*sides)
+    expect(not differences, "\n".join(differences))

@@ -12,7 +12,8 @@ import time
 
 import grpc
 
-from cluster import CHANNEL, CLIENT_PORT, Failure, expect, scenario_main, until
+from harness.checks import Failure, expect
+from harness.cluster import CHANNEL, CLIENT_PORT, until
 
 PROXY_PORT, METRICS_PORT = 34390, 34381
 
@@ -36,10 +37,10 @@ def increase(counter):
 
 
 @contextlib.contextmanager
-def proxy(stage, host, kind, endpoint, *flags):
-    words = stage.programs.commands["covey"] + [
+def proxy(scenario, host, kind, endpoint, *flags):
+    args = scenario.env.commands["covey"] + [
         kind, "start", "--endpoints", endpoint, "--listen-addr", "%s:%d" % (host, PROXY_PORT), *flags]
-    process = subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    process = subprocess.Popen(args, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         yield process, until("the proxy listens", lambda: socket.create_connection((host, PROXY_PORT)))
     finally:
@@ -47,9 +48,9 @@ def proxy(stage, host, kind, endpoint, *flags):
         process.wait()
 
 
-def hang_up_at_a_member(stage):
+def test_client_reset_does_not_spin_a_member(scenario):
     """A put waits for a leader. Its client first closes its sending side, and then resets the connection."""
-    cluster = stage.cluster(2, tls=True)
+    cluster = scenario.cluster(2, tls=True)
     node = cluster[1]
     cluster[2].kill()
     until("the leader is lost", lambda: node.metric("etcd_server_has_leader") == 0)
@@ -62,15 +63,15 @@ def hang_up_at_a_member(stage):
     reset(connection)
     iterations = increase(lambda: node.metric("covey_loop_iteration_duration_seconds_count"))
     expect(iterations < 1000, "%d loop iterations without any request" % iterations)
-    return "%d loop iterations" % iterations
+    print("%d loop iterations" % iterations)
 
 
-def hang_up_at_the_tcp_proxy(stage):
+def test_client_reset_does_not_spin_the_tcp_proxy(scenario):
     """The client has ended its input and resets the connection, while the member keeps its side open."""
-    host = stage.unstarted(1)[1].host
+    host = scenario.unstarted(1)[1].host
     with socket.create_server((host, CLIENT_PORT)) as member:
         member.settimeout(60)
-        with proxy(stage, host, "gateway", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
+        with proxy(scenario, host, "gateway", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
             accepted = member.accept()[0]
             accepted.settimeout(60)
             client.shutdown(socket.SHUT_WR)
@@ -79,15 +80,15 @@ def hang_up_at_the_tcp_proxy(stage):
             ticks = increase(lambda: cpu_ticks(process))
             accepted.close()
     expect(ticks < 4, "%d CPU ticks without any traffic" % ticks)
-    return "%d CPU ticks" % ticks
+    print("%d CPU ticks" % ticks)
 
 
-def hang_up_at_the_grpc_proxy(stage):
+def test_client_reset_does_not_spin_the_grpc_proxy(scenario):
     """The client resets its connection while its HTTP request waits for a member that never responds."""
-    host = stage.unstarted(1)[1].host
+    host = scenario.unstarted(1)[1].host
     with socket.create_server((host, CLIENT_PORT)) as member:
         member.settimeout(60)
-        with proxy(stage, host, "grpc-proxy", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
+        with proxy(scenario, host, "grpc-proxy", "%s:%d" % (host, CLIENT_PORT)) as (process, client):
             client.sendall(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n")
             client.shutdown(socket.SHUT_WR)
             accepted = [member.accept()[0]]
@@ -96,11 +97,11 @@ def hang_up_at_the_grpc_proxy(stage):
             reset(client)
             ticks = increase(lambda: cpu_ticks(process))
     expect(ticks < 4, "%d CPU ticks without any traffic" % ticks)
-    return "%d CPU ticks" % ticks
+    print("%d CPU ticks" % ticks)
 
 
-def deletions_earn_no_quota(stage):
-    node = stage.cluster(1)[1]
+def test_deletions_earn_no_quota(scenario):
+    node = scenario.cluster(1)[1]
     node.put("covey.io/quotas/team/", "100000")
     node.put("team/old", bytes(50_000))
     deletions = [{"request_delete_range": {"key": b"team/old"}}] * 100
@@ -126,8 +127,8 @@ def enable_auth(node):
     return [node.call("Auth/Authenticate", name=name, password=name).token for name in ("root", "tenant")]
 
 
-def refusals_do_not_rotate_the_access_log(stage):
-    cluster = stage.unstarted(1)
+def test_refusals_do_not_rotate_the_access_log(scenario):
+    cluster = scenario.unstarted(1)
     node = cluster[1]
     cluster.extra["all"] = [
         "--access-log", node.directory + "/access.log", "--access-log-max-size", "1", "--access-log-max-files", "2", "--bcrypt-cost", "4"]
@@ -151,11 +152,11 @@ def refusals_do_not_rotate_the_access_log(stage):
     expect(written == [[{"put": "/evidence"}], [{"put": "/later"}]], "successful calls in the log: %s" % written)
     logged, omitted = sum(record.get("call") == "Txn" for record in records), sum(record.get("omittedRefusals", 0) for record in records)
     expect(logged > 0 and logged + omitted == 600, "%d refusals were logged and %d counted" % (logged, omitted))
-    return "%d refusals logged, %d counted" % (logged, omitted)
+    print("%d refusals logged, %d counted" % (logged, omitted))
 
 
-def anonymous_endpoints_name_no_keys(stage):
-    cluster = stage.unstarted(1, tls=True)
+def test_anonymous_endpoints_name_no_keys(scenario):
+    cluster = scenario.unstarted(1, tls=True)
     node = cluster[1]
     cluster.extra["all"] = [
         "--listen-metrics-urls", "http://%s:%d" % (node.host, METRICS_PORT), "--access-log", node.directory + "/access.log",
@@ -204,14 +205,14 @@ def check_locks_and_elections(node, channel, methods):
     expect(node.get("/other") and node.get(b"/ns/" + leader.key) is None, "Resign deletes keys of the namespace only")
 
 
-def nothing_escapes_a_namespace(stage):
+def test_nothing_escapes_a_namespace(scenario):
     allowed = {
         "Range", "RangeStream", "Put", "DeleteRange", "Txn", "Watch", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive",
         "Authenticate", "AuthStatus", "MemberList", "Status", "Alarm", "Check", "Compact", "Lock", "Unlock", "Campaign", "Proclaim",
         "Leader", "Observe", "Resign"}
-    node = stage.cluster(1)[1]
-    methods = stage.programs.methods
-    with proxy(stage, node.host, "grpc-proxy", node.client_url, "--namespace", "/ns/") as (_, probe):
+    node = scenario.cluster(1)[1]
+    methods = scenario.env.methods
+    with proxy(scenario, node.host, "grpc-proxy", node.client_url, "--namespace", "/ns/") as (_, probe):
         probe.close()
         channel = grpc.insecure_channel("%s:%d" % (node.host, PROXY_PORT), options=CHANNEL)
 
@@ -241,10 +242,4 @@ def nothing_escapes_a_namespace(stage):
             with contextlib.closing(http.client.HTTPConnection(node.host, PROXY_PORT, timeout=30)) as connection:
                 connection.request("GET", path)
                 expect(connection.getresponse().status == status, "%s does not respond with %d" % (path, status))
-    return "%d methods are refused" % len(others)
-
-
-if __name__ == "__main__":
-    scenario_main([
-        hang_up_at_a_member, hang_up_at_the_tcp_proxy, hang_up_at_the_grpc_proxy, deletions_earn_no_quota,
-        refusals_do_not_rotate_the_access_log, anonymous_endpoints_name_no_keys, nothing_escapes_a_namespace])
+    print("%d methods are refused" % len(others))

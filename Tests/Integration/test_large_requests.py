@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Sends every kind of expensive request to a member, and checks in its metrics how the work was scheduled.
 
 Each request must be spread over many iterations of the member's event loop, and may add only a few megabytes of memory, however large
@@ -14,8 +13,13 @@ import queue
 import re
 import threading
 
-from cluster import CLIENT_PORT, expect, scenario_main, until
-from websocket import TEXT, Socket
+import pytest
+
+from harness.checks import expect
+from harness.cluster import CLIENT_PORT, until
+from harness.websocket import TEXT, WebSocket
+
+pytestmark = pytest.mark.serial
 
 VALUE = bytes(range(250)) * 2
 ALL = dict(key=b"k/", range_end=b"k0")
@@ -23,7 +27,7 @@ ALL_JSON = {name: base64.b64encode(value).decode() for name, value in ALL.items(
 DESCEND, VERSION, MOD, BY_VALUE = 2, 1, 3, 4
 EXIST = dict(ALL, result=1, target=0, version=0)
 # The most keys that one loop iteration may read or delete.
-KEYS_IN_A_TURN = 10_000
+KEYS_PER_ITERATION = 10_000
 
 
 class Meter:
@@ -40,29 +44,29 @@ class Meter:
         with open("/proc/%d/status" % self.node.process.pid) as file:
             return int(next(line for line in file if line.startswith("RssAnon:")).split()[1]) / 1024
 
-    def __call__(self, what, request, bytes_a_key=0, is_quick=False):
+    def __call__(self, what, request, bytes_per_key=0, is_quick=False):
         """`request` returns the number of keys that it saw. `bytes_per_key` is the memory that the request inherently needs. `is_quick`
         means that the index or another thread serves it, so that a fast machine may need only a few iterations."""
         before, memory, done = self.buckets(), [self.memory()], threading.Event()
 
-        def look():
+        def sample_memory():
             while not done.wait(0.005):
                 memory.append(self.memory())
-        looking = threading.Thread(target=look)
-        looking.start()
+        sampler = threading.Thread(target=sample_memory)
+        sampler.start()
         try:
             seen = request()
         finally:
             done.set()
-            looking.join()
-        turns = [(bound, count - earlier) for (bound, count), (_, earlier) in zip(self.buckets(), before)]
-        count, added = turns[-1][1], max(memory) - memory[0]
-        longest = next(bound for bound, within in turns if within == count)
-        self.lines.append("%-58s %5d turns, none over %4g ms, %5.1f MiB" % (what, count, longest * 1000, added))
+            sampler.join()
+        iterations = [(bound, count - earlier) for (bound, count), (_, earlier) in zip(self.buckets(), before)]
+        count, added = iterations[-1][1], max(memory) - memory[0]
+        longest = next(bound for bound, within in iterations if within == count)
+        self.lines.append("%-58s %5d iterations, none over %4g ms, %5.1f MiB" % (what, count, longest * 1000, added))
         expect(seen == self.keys, "%s: %d keys of %d" % (what, seen, self.keys))
         # Reading the metrics takes a few iterations too.
-        expect(is_quick or count > 4 + self.keys // KEYS_IN_A_TURN, "%s: in only %d turns" % (what, count))
-        expect(added < 24 + bytes_a_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
+        expect(is_quick or count > 4 + self.keys // KEYS_PER_ITERATION, "%s: in only %d iterations" % (what, count))
+        expect(added < 24 + bytes_per_key * self.keys / 2 ** 20, "%s: %.0f MiB more memory" % (what, added))
 
 
 def fill(node, keys, lease=0):
@@ -80,23 +84,23 @@ def post(node, path, **fields):
 
 
 def through_socket(node, path, **fields):
-    socket = Socket(CLIENT_PORT, "/v3/" + path, host=node.host)
+    socket = WebSocket(CLIENT_PORT, "/v3/" + path, host=node.host)
     socket.send(TEXT, json.dumps(fields))
     return json.loads(socket.receive_message())
 
 
 class Watcher:
     def __init__(self, node, **fields):
-        self.asked = queue.Queue()
-        self.asked.put(node.type("Watch/Watch")(create_request=dict(ALL, prev_kv=True, **fields)))
-        self.stream = node.stream("Watch/Watch", iter(self.asked.get, None), seconds=120)
+        self.requests = queue.Queue()
+        self.requests.put(node.type("Watch/Watch")(create_request=dict(ALL, prev_kv=True, **fields)))
+        self.stream = node.stream("Watch/Watch", iter(self.requests.get, None), seconds=120)
         next(self.stream)
 
     def count(self, wanted):
         events = 0
         while events < wanted:
             events += len(next(self.stream).events)
-        self.asked.put(None)
+        self.requests.put(None)
         self.stream.cancel()
         return events
 
@@ -106,8 +110,8 @@ def reads(measure, node, keys):
         return node.call(method, seconds=120, **fields)
 
     def streamed(**fields):
-        answers = node.stream("KV/RangeStream", iter([node.type("KV/RangeStream")(**fields, **ALL)]), seconds=120)
-        return sum(len(answer.range_response.kvs) for answer in answers)
+        responses = node.stream("KV/RangeStream", iter([node.type("KV/RangeStream")(**fields, **ALL)]), seconds=120)
+        return sum(len(response.range_response.kvs) for response in responses)
 
     past = node.put("other", "1").header.revision - 1
     measure("range", lambda: len(call("KV/Range", **ALL).kvs))
@@ -164,9 +168,9 @@ def deletions(measure, node, keys):
     until("its keys are gone", lambda: node.call("KV/Range", count_only=True, **ALL).count == 0)
 
 
-def everything(stage, loops):
-    keys = 10_000 * (stage.programs.seconds or 10)
-    node = stage.cluster(1, flags={"covey": ["--io-threads", str(loops)]})[1]
+def measure_all(scenario, loops):
+    keys = scenario.options.keys
+    node = scenario.cluster(1, flags={"covey": ["--io-threads", str(loops)]})[1]
     measure = Meter(node, keys)
     fill(node, keys)
     try:
@@ -177,15 +181,15 @@ def everything(stage, loops):
     return "%d kinds of requests for %d keys" % (len(measure.lines), keys)
 
 
-def with_one_loop(stage):
-    return everything(stage, 1)
+def test_large_requests_on_one_thread(scenario):
+    print(measure_all(scenario, 1))
 
 
-def with_further_loops(stage):
-    return everything(stage, 3)
+def test_large_requests_with_io_threads(scenario):
+    print(measure_all(scenario, 3))
 
 
-def waits_for_disk(node):
+def major_faults(node):
     """Returns the major page faults of the member's main thread and of the whole process."""
     counts = []
     for path in ("/proc/{0}/task/{0}/stat", "/proc/{0}/stat"):
@@ -194,19 +198,19 @@ def waits_for_disk(node):
     return counts
 
 
-def out_of_the_cache(node):
+def restart_with_cold_cache(node):
     node.stop()
-    for folder, _, names in os.walk(node.data):
+    for directory, _, names in os.walk(node.data):
         for name in names:
-            with open(os.path.join(folder, name)) as file:
+            with open(os.path.join(directory, name)) as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
     node.start("existing")
     node.cluster.ready()
 
 
-def from_the_disk(stage):
+def test_reads_with_a_cold_page_cache(scenario):
     """With a cold page cache, as after a reboot or with a store larger than memory, the main thread rarely waits for the disk."""
-    keys, node = 50_000, stage.cluster(1, below="/var/tmp")[1]
+    keys, node = 50_000, scenario.cluster(1, below="/var/tmp")[1]
 
     def key(number):
         # Long keys make the index large enough to be saved. Otherwise the next start would read the whole store.
@@ -215,35 +219,31 @@ def from_the_disk(stage):
         # Adjacent keys are far apart in the store.
         puts = [{"request_put": dict(key=key(i * 7919 % keys), value=VALUE)} for i in range(start, start + 125)]
         node.call("KV/Txn", success=puts)
-    wanted, said = [key(i) for i in range(1000)], []
+    wanted, page_faults = [key(i) for i in range(1000)], []
 
     def page():
-        answer = node.call("KV/Range", seconds=120, limit=1000, **ALL)
-        return [pair.key for pair in answer.kvs], answer.more, answer.count
+        response = node.call("KV/Range", seconds=120, limit=1000, **ALL)
+        return [pair.key for pair in response.kvs], response.more, response.count
 
     def in_json():
-        answer = json.load(post(node, "kv/range", limit=1000, **ALL_JSON))
-        return [base64.b64decode(pair["key"]) for pair in answer["kvs"]], answer["more"], int(answer["count"])
+        response = json.load(post(node, "kv/range", limit=1000, **ALL_JSON))
+        return [base64.b64decode(pair["key"]) for pair in response["kvs"]], response["more"], int(response["count"])
 
     def streamed(**fields):
         request = node.type("KV/RangeStream")(limit=1000, **fields, **ALL)
-        parts = [answer.range_response for answer in node.stream("KV/RangeStream", iter([request]), seconds=120)]
+        parts = [response.range_response for response in node.stream("KV/RangeStream", iter([request]), seconds=120)]
         return [pair.key for part in parts for pair in part.kvs], parts[-1].more, parts[-1].count
 
     # All keys have the same version, so sorting by version keeps the key order. A sorted stream is a single message, though.
-    for what, ask in (("page", page), ("JSON", in_json), ("stream", streamed), ("sorted stream", lambda: streamed(sort_target=VERSION))):
-        out_of_the_cache(node)
-        before = waits_for_disk(node)
-        answer = ask()
-        own, every = (after - earlier for after, earlier in zip(waits_for_disk(node), before))
-        expect(answer == (wanted, True, keys), "%s: another answer" % what)
+    for what, read in (("page", page), ("JSON", in_json), ("stream", streamed), ("sorted stream", lambda: streamed(sort_target=VERSION))):
+        restart_with_cold_cache(node)
+        before = major_faults(node)
+        response = read()
+        own, every = (after - earlier for after, earlier in zip(major_faults(node), before))
+        expect(response == (wanted, True, keys), "%s: wrong response" % what)
         expect(every > 0, "nothing came from the disk: /var/tmp must be on one")
-        said.append((own, "%s %d times of %d" % (what, own, every)))
-    told = "the member's thread waited for the disk: " + ", ".join(text for _, text in said)
+        page_faults.append((own, "%s %d times of %d" % (what, own, every)))
+    summary = "the member's thread waited for the disk: " + ", ".join(text for _, text in page_faults)
     # Allow for two pairs and the branch pages above them.
-    expect(max(said)[0] <= 20, told)
-    return told
-
-
-if __name__ == "__main__":
-    scenario_main([with_one_loop, with_further_loops, from_the_disk])
+    expect(max(page_faults)[0] <= 20, summary)
+    print(summary)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Adds, removes and moves members, wipes their disks, and takes away the quorum.
 
 With `--subject=etcd35` the same tests run on etcd members, which shows that they expect only what etcd does.
@@ -10,7 +9,8 @@ import time
 
 import grpc
 
-from cluster import Failure, Watch, Writer, expect, scenario_main, until, words
+from harness.checks import Failure, expect
+from harness.cluster import Watch, Writer, error_text, until
 
 REMOVED = "the member has been permanently removed from the cluster"
 # etcd 3.4 and 3.5 return UNAVAILABLE, later releases FAILED_PRECONDITION.
@@ -22,23 +22,23 @@ UNHEALTHY = "UNAVAILABLE etcdserver: unhealthy cluster"
 
 def remove(via, node, member):
     """Removes a member and expects its process to exit."""
-    def ask():
+    def attempt():
         try:
             via.call("Cluster/MemberRemove", ID=member)
         except grpc.RpcError as error:
             # The strict reconfiguration check fails until all peer connections are five seconds old.
-            if words(error) == UNHEALTHY:
+            if error_text(error) == UNHEALTHY:
                 return False
             # Any other error is a failure: even a member that removes itself must respond before it exits.
-            raise Failure("MemberRemove: " + words(error)) from None
+            raise Failure("MemberRemove: " + error_text(error)) from None
         return True
-    until("%s may be removed" % node.name, ask, 30, 0.2)
+    until("%s may be removed" % node.name, attempt, 30, 0.2)
     expect(node.ended(20) == 0, "%s ended with status %s" % (node.name, node.process.returncode))
     expect(REMOVED in node.log(), "%s did not say that it was removed" % node.name)
 
 
-def members_come_and_go(stage):
-    c = stage.cluster(3)
+def test_add_and_remove_members(scenario):
+    c = scenario.cluster(3)
     for number in range(200):
         c.running[number % 3].put("k%d" % (number % 20), number)
     c.add(4)
@@ -60,16 +60,16 @@ def members_come_and_go(stage):
     until("writes go on", lambda: via.put("after", "leader removed", seconds=2))
     # The new leader removes itself.
     self_removed = c.leader()
-    rest = next(n for n in c.running if n is not self_removed)
+    remaining = next(n for n in c.running if n is not self_removed)
     remove(self_removed, self_removed, self_removed.id)
-    until("the last one writes alone", lambda: rest.put("after", "all removed", seconds=2))
-    expect(len(rest.call("Cluster/MemberList").members) == 1, "one member is left")
-    rest.refused(NOT_STARTED, "Cluster/MemberRemove", ID=rest.id)
+    until("the last one writes alone", lambda: remaining.put("after", "all removed", seconds=2))
+    expect(len(remaining.call("Cluster/MemberList").members) == 1, "one member is left")
+    remaining.refused(NOT_STARTED, "Cluster/MemberRemove", ID=remaining.id)
     # A removed member cannot return with its old data, even if no peer is left to reject it.
     gone.start()
     expect(gone.ended(30) is not None, "a removed member came back")
     expect(REMOVED in gone.log().rsplit("----", 1)[1], "it says why")
-    expect(rest.get("after") == b"all removed", "nothing came of it")
+    expect(remaining.get("after") == b"all removed", "nothing came of it")
 
 
 def wait_connected(c):
@@ -77,8 +77,8 @@ def wait_connected(c):
     time.sleep(5.2)
 
 
-def learner_life(stage):
-    c = stage.cluster(3)
+def test_learner_lifecycle(scenario):
+    c = scenario.cluster(3)
     for number in range(50):
         c[1].put("k%d" % number, number)
     learner = c.add(4, learner=True, start=False)
@@ -108,11 +108,11 @@ def learner_life(stage):
     learner.refused(NOT_LEARNER, "Cluster/MemberList")
     learner.refused(NOT_LEARNER, "Lease/LeaseGrant", TTL=10)
     # The learner does not count toward the quorum: writes continue with one of three voters down.
-    away = c.followers()
-    away = [n for n in away if n is not learner][:2]
-    away[0].kill()
+    down = c.followers()
+    down = [n for n in down if n is not learner][:2]
+    down[0].kill()
     until("writes go on", lambda: c.leader().put("one away", "1", seconds=3))
-    away[0].start()
+    down[0].start()
     c.ready()
     c.promote(learner, via=next(n for n in c.followers() if n is not learner))
     learner.refused("FAILED_PRECONDITION etcdserver: can only promote a learner member",
@@ -129,16 +129,16 @@ def learner_life(stage):
     remove(c[1], other, other.member)
 
 
-def peer_url_changes_while_away(stage):
-    c = stage.cluster(3)
+def test_peer_url_changes_while_member_is_down(scenario):
+    c = scenario.cluster(3)
     moved = c.followers()[0]
     member = moved.id
     moved.stop()
     c.leader().put("while", "away")
     moved.peer_url = "http://%s:%d" % (moved.host, 34381)
     via = c.running[0]
-    answer = via.call("Cluster/MemberUpdate", ID=member, peerURLs=[moved.peer_url])
-    expect([list(m.peerURLs) for m in answer.members if m.ID == member] == [[moved.peer_url]], "the list shows the new URL")
+    response = via.call("Cluster/MemberUpdate", ID=member, peerURLs=[moved.peer_url])
+    expect([list(m.peerURLs) for m in response.members if m.ID == member] == [[moved.peer_url]], "the list shows the new URL")
     moved.start()
     until("the moved member is back", lambda: moved.get("while") == b"away", 30)
     expect(moved.id == member, "it is who it was")
@@ -151,9 +151,9 @@ def peer_url_changes_while_away(stage):
         expect(moved.peer_url in urls, "%s knows the new URL" % node.name)
 
 
-def joins_past_one_that_is_behind(stage):
+def test_join_with_a_lagging_peer(scenario):
     """The first peer that the new member contacts has a slow disk and has not applied the MemberAdd yet."""
-    c = stage.cluster(3)
+    c = scenario.cluster(3)
     c.lead(c[3])
     c[1].kill()
     c[1].start(failpoints="log.sync=delay:1000")
@@ -163,9 +163,9 @@ def joins_past_one_that_is_behind(stage):
     c.same()
 
 
-def strict_reconfiguration(stage):
+def test_strict_reconfiguration(scenario):
     # A single member may add a second one, but no further change is allowed until that one has started.
-    c = stage.cluster(1)
+    c = scenario.cluster(1)
     one = c[1]
     one.refused(NOT_STARTED, "Cluster/MemberRemove", ID=one.id)
     two = c.add(2, start=False)
@@ -189,23 +189,23 @@ def strict_reconfiguration(stage):
     expect(REMOVED in dead.log(), "the removed one says why it stops")
 
 
-def wiped_member(stage):
-    c = stage.cluster(3)
+def test_wiped_member(scenario):
+    c = scenario.cluster(3)
     for number in range(100):
         c[1].put("k%d" % number, number)
     wiped = c.followers()[0]
     wiped.kill()
     # With "existing", a wiped etcd member starts, and panics when the leader refers to entries that it has lost.
-    for state in ("new", "existing") if stage.programs.subject == "covey" else ("new",):
+    for state in ("new", "existing") if scenario.env.subject == "covey" else ("new",):
         wiped.wipe()
         wiped.start(state)
         expect(wiped.ended(30) not in (0, -4), "a wiped member ended with status %s" % wiped.process.returncode)
         expect("has already been bootstrapped" in wiped.log().rsplit("----", 1)[1], "it says why, as " + state)
     # The other members are unaffected. The wiped member can only return with a new member ID.
-    rest = c.running
-    until("writes go on", lambda: rest[0].put("without", "it", seconds=3))
-    member = next(m.ID for m in rest[0].call("Cluster/MemberList").members if m.name == wiped.name)
-    rest[0].call("Cluster/MemberRemove", ID=member)
+    remaining = c.running
+    until("writes go on", lambda: remaining[0].put("without", "it", seconds=3))
+    member = next(m.ID for m in remaining[0].call("Cluster/MemberList").members if m.name == wiped.name)
+    remaining[0].call("Cluster/MemberRemove", ID=member)
     wiped.wipe()
     host = c.nodes.pop(wiped.number)
     again = c.add(host.number + 10)
@@ -213,8 +213,8 @@ def wiped_member(stage):
     c.same(3)
 
 
-def restart_all(stage):
-    c = stage.cluster(3, flags={"covey": ["--snapshot-count", "200", "--snapshot-catchup-entries", "50"]})
+def test_restart_all(scenario):
+    c = scenario.cluster(3, flags={"covey": ["--snapshot-count", "200", "--snapshot-catchup-entries", "50"]})
     lease = c[2].call("Lease/LeaseGrant", TTL=600).ID
     for number in range(600):
         c.running[number % 3].put("k%d" % (number % 50), number)
@@ -235,17 +235,17 @@ def restart_all(stage):
             node.start()
         c.ready()
         for node in c:
-            answer = node.call("KV/Range", key=b"k49")
-            expect(answer.header.revision == revision, "%s is at %d, not %d, after %s" % (
-                node.name, answer.header.revision, revision, how))
-            expect(answer.kvs[0].value == b"599", "%s lost a key after %s" % (node.name, how))
+            response = node.call("KV/Range", key=b"k49")
+            expect(response.header.revision == revision, "%s is at %d, not %d, after %s" % (
+                node.name, response.header.revision, revision, how))
+            expect(response.kvs[0].value == b"599", "%s lost a key after %s" % (node.name, how))
             expect(node.call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "the lease has its key")
         expect(c[1].hash() == before, "HashKV differs after " + how)
         c.same()
 
 
-def force_new_cluster(stage):
-    c = stage.cluster(3)
+def test_force_new_cluster(scenario):
+    c = scenario.cluster(3)
     for number in range(100):
         c[1].put("k%d" % number, number)
     c.same()
@@ -269,14 +269,14 @@ def force_new_cluster(stage):
     c.same(5)
     # A member of the old cluster cannot affect the new one.
     lost[0].start()
-    stranger = lost[0]
+    old_member = lost[0]
     time.sleep(1)
-    stranger.kill()
+    old_member.kill()
     expect(len(c[12].call("Cluster/MemberList", linearizable=True).members) == 3, "the old member changed nothing")
 
 
-def leases(stage):
-    c = stage.cluster(3)
+def test_leases(scenario):
+    c = scenario.cluster(3)
     leader, (a, b) = c.leader(), c.followers()
     lease = a.call("Lease/LeaseGrant", TTL=6).ID
     short = b.call("Lease/LeaseGrant", TTL=4).ID
@@ -299,15 +299,15 @@ def leases(stage):
     until("the short lease ended", lambda: all(n.get("short", serializable=True) is None for n in c), 30)
     until("and is gone everywhere", lambda: all(n.call("Lease/LeaseTimeToLive", ID=short).TTL == -1 for n in c), 30)
     # Keep the lease alive through a follower, across a leader change, for longer than its TTL.
-    stopped, answers, problems = threading.Event(), [], []
+    stopped, responses, problems = threading.Event(), [], []
 
     def keep():
         while not stopped.is_set():
             try:
-                asked = [a.type("Lease/LeaseKeepAlive")(ID=lease)]
-                answers.extend(r.TTL for r in a.stream("Lease/LeaseKeepAlive", iter(asked), seconds=4))
+                requests = [a.type("Lease/LeaseKeepAlive")(ID=lease)]
+                responses.extend(r.TTL for r in a.stream("Lease/LeaseKeepAlive", iter(requests), seconds=4))
             except grpc.RpcError as error:
-                problems.append(words(error))
+                problems.append(error_text(error))
             stopped.wait(1)
     keeper = threading.Thread(target=keep, daemon=True)
     keeper.start()
@@ -318,7 +318,7 @@ def leases(stage):
         time.sleep(0.1)
     stopped.set()
     keeper.join(10)
-    expect(answers and set(answers) == {6}, "keep-alives answered %s, failed %s" % (answers, problems))
+    expect(responses and set(responses) == {6}, "keep-alives returned %s, failed %s" % (responses, problems))
     leader.start()
     c.ready()
     # Without keep-alives the lease expires on all members, and its keys are deleted in one revision.
@@ -336,8 +336,8 @@ def leases(stage):
     c.same()
 
 
-def no_quorum(stage):
-    c = stage.cluster(3)
+def test_no_quorum(scenario):
+    c = scenario.cluster(3)
     one = c.followers()[0]
     one.put("k", "v")
     ended = []
@@ -353,7 +353,7 @@ def no_quorum(stage):
                 pass
             ended.append((name, "ended without an error"))
         except grpc.RpcError as error:
-            ended.append((name, words(error)))
+            ended.append((name, error_text(error)))
         hold.set()
     watch = one.type("Watch/Watch")()
     watch.create_request.key = b"k"
@@ -366,14 +366,14 @@ def no_quorum(stage):
     until("no leader", lambda: one.status().leader == 0, 20)
     status, body = one.http("/health")
     expect(status == 503 and json.loads(body) == {"health": "false", "reason": "RAFT NO LEADER"}, "health: %d %s" % (status, body))
-    expect(json.loads(one.http("/health?serializable=true")[1])["health"] in ("true", "false"), "serializable health answers")
+    expect(json.loads(one.http("/health?serializable=true")[1])["health"] in ("true", "false"), "serializable health responds")
     one.refused("UNAVAILABLE etcdserver: no leader", "KV/Range", key=b"k", metadata=(("hasleader", "true"),))
     until("streams that want a leader ended", lambda: len(ended) == 1, 20)
     expect(set(ended) == {("watch", "UNAVAILABLE etcdserver: no leader")}, "streams: %s" % ended)
     expect(one.get("k", serializable=True) == b"v", "serializable reads go on")
     expect("etcdserver: no leader" in list(one.status().errors), "status says it")
     began = time.monotonic()
-    said = one.refused([
+    write_error = one.refused([
         "UNAVAILABLE etcdserver: request timed out", "UNAVAILABLE etcdserver: request timed out, possibly due to connection lost",
         "UNAVAILABLE etcdserver: request timed out, possibly due to previous leader failure"],
         "KV/Put", key=b"k", value=b"w", seconds=20)
@@ -388,11 +388,11 @@ def no_quorum(stage):
     # The put that timed out may have been applied, but not after this later write.
     expect(one.get("k") == b"x", "the last write stands")
     c.same()
-    return "put: %s after %.1f s; read: %s" % (said, waited, read)
+    print("put: %s after %.1f s; read: %s" % (write_error, waited, read))
 
 
-def hand_over_on_stop(stage):
-    c = stage.cluster(3)
+def test_leadership_transfer_on_stop(scenario):
+    c = scenario.cluster(3)
     gaps = []
     for _ in range(3):
         leader = c.leader()
@@ -411,10 +411,4 @@ def hand_over_on_stop(stage):
         leader.start()
         c.ready()
     c.same(3)
-    return "longest silences of a writer: " + ", ".join("%.0f ms" % (g * 1000) for g in gaps)
-
-
-if __name__ == "__main__":
-    scenario_main([
-        members_come_and_go, learner_life, peer_url_changes_while_away, joins_past_one_that_is_behind, strict_reconfiguration,
-        wiped_member, restart_all, force_new_cluster, leases, no_quorum, hand_over_on_stop])
+    print("longest silences of a writer: " + ", ".join("%.0f ms" % (g * 1000) for g in gaps))

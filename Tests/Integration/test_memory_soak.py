@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs a steady mixed load on three members with I/O threads, repeatedly restarts two of them, and checks that the memory of the third
 stays flat. It takes an hour by default, so it is not part of `make test`.
 
@@ -11,8 +10,13 @@ import threading
 import time
 
 import grpc
+import pytest
 
-from cluster import CHANNEL, CLIENT_PORT, expect, scenario_main, until
+from harness import cleanup
+from harness.checks import expect
+from harness.cluster import CHANNEL, CLIENT_PORT, until
+
+pytestmark = pytest.mark.soak
 
 KEYS, SAMPLE_SECONDS = 5000, 10
 
@@ -80,21 +84,22 @@ def maintain(c, number):
         c.lead(c.random.choice(list(c)))
 
 
-def memory_stays_flat(stage):
-    c = stage.cluster(3, flags={"covey": ["--io-threads", "3"]})
+def test_memory_stays_flat(scenario):
+    c = scenario.cluster(3, flags={"covey": ["--io-threads", "3"]})
     done, counts = threading.Event(), [0, 0, 0]
 
     def client(number):
-        source = random.Random(stage.seed + number)
+        source = random.Random(scenario.seed + number)
         while not done.wait(0.002):
             try:
                 source.choice(OPERATIONS)(c[source.choice((1, 1, 2, 3))], source)
                 counts[number] += 1
             except (grpc.RpcError, OSError):
                 pass  # Members restart, and watches end by their deadline.
+    cleanup.defer(done.set)
     for number in range(len(counts)):
         threading.Thread(target=client, args=(number,), daemon=True).start()
-    samples, steps = [], (stage.programs.seconds or 3600) // SAMPLE_SECONDS
+    samples, steps = [], (scenario.seconds or 3600) // SAMPLE_SECONDS
     for number in range(steps):
         began = time.monotonic()
         maintain(c, number)
@@ -109,8 +114,4 @@ def memory_stays_flat(stage):
     summary = "%d operations; MiB by quarter: %s" % (sum(counts), ", ".join("%.1f" % q for q in quarters))
     expect(sum(counts) > 100 * steps, "too little load: " + summary)
     expect(quarters[3] <= quarters[1] * 1.05, "memory grows: " + summary)
-    return summary
-
-
-if __name__ == "__main__":
-    scenario_main([memory_stays_flat])
+    print(summary)

@@ -1,49 +1,28 @@
-#!/usr/bin/env python3
 """Runs Covey and etcd members in one cluster: joins, leadership, snapshots in both directions, load with faults, rolling replacement of
 one implementation by the other, and restoring each other's backups."""
 
 import collections
 import json
-import re
 import os
+import random
+import re
 import subprocess
 import threading
 import time
 
 import grpc
+import pytest
 
-from cluster import CLIENT_PORT, PEER_PORT, Failure, Node, Watch, Writer, expect, scenario_main, until, words
-
-# Makes Covey truncate its log early, so that a member that was down needs a snapshot. etcd 3.4 and 3.5 always keep 5000 entries after a
-# snapshot.
-SOON = {"covey": ["--snapshot-count", "100", "--snapshot-catchup-entries", "10"], "etcd35": ["--snapshot-count", "100"],
-        "etcd34": ["--snapshot-count", "100"]}
-REAL_KEEPS = 5000
+from harness import cleanup
+from harness.checks import Failure, expect
+from harness.cluster import CLIENT_PORT, PEER_PORT, Watch, Writer, error_text, until
+from harness.mixed import ETCD_RETAINED_ENTRIES, SHORT_LOG, put_many, snapshots_received, try_remove
 
 
-def bulk(node, count, prefix="bulk", keys=200, size=20):
-    """Sends `count` puts on one connection, with up to 50 in flight."""
-    method = "/etcdserverpb.KV/Put"
-    request, answer = node.cluster.programs.methods[method]
-    call = node.open().unary_unary(method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
-    flying = collections.deque()
-    for number in range(count):
-        flying.append(call.future(request(key=b"%s/%d" % (prefix.encode(), number % keys), value=b"%0*d" % (size, number)), timeout=30))
-        if len(flying) >= 50:
-            flying.popleft().result()
-    for future in flying:
-        future.result()
-
-
-def snapshots_received(node):
-    """Counts the snapshots that the node has applied, from a log message that Covey and etcd share."""
-    return node.log().count('"msg":"applied snapshot"')
-
-
-def joins(stage, kind):
+def join_etcd_cluster(scenario, kind):
     """A Covey member joins a running etcd cluster, is promoted, leads it, and sends and receives snapshots."""
-    c = stage.cluster(kind=[kind] * 3, flags=SOON)
-    bulk(c.leader(), 400)
+    c = scenario.cluster(kind=[kind] * 3, flags=SHORT_LOG)
+    put_many(c.leader(), 400)
     lease = c[1].call("Lease/LeaseGrant", TTL=1000).ID
     c[1].put("leased", "1", lease=lease)
     ours = c.add(4, kind="covey", learner=True)
@@ -55,14 +34,14 @@ def joins(stage, kind):
     for node in c:
         node.put("led/" + node.name, "by covey")
     expect(ours.get("led/n1") == b"by covey" and c[3].get("led/n2") == b"by covey", "writes on all go through it")
-    expect(c[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "it answers for leases")
+    expect(c[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "it serves lease calls")
     c.same(5)
     # An etcd member that was down receives a snapshot from Covey.
     away = c[2]
     before = snapshots_received(away)
     away.stop()
     # Covey truncates its log in steps of 1000 entries.
-    bulk(ours, 2500)
+    put_many(ours, 2500)
     away.start()
     until("the member that was away is healthy", lambda: away.http("/health")[0] == 200)
     c.same(5)
@@ -72,14 +51,14 @@ def joins(stage, kind):
     here = ours.call("Maintenance/Status").raftIndex
     ours.kill()
     leader = c.leader()
-    bulk(leader, REAL_KEEPS, keys=500)
+    put_many(leader, ETCD_RETAINED_ENTRIES, keys=500)
 
-    def forgotten():
+    def is_truncated():
         """etcd snapshots and truncates its log in the background, and not within 30 s after sending a snapshot."""
-        bulk(leader, 300, keys=500)
+        put_many(leader, 300, keys=500)
         return any(int(index) > here for index in re.findall(r'"compacted Raft logs","compact-index":(\d+)', leader.log()))
 
-    until("the real leader forgot what we miss", forgotten, 120)
+    until("the real leader forgot what we miss", is_truncated, 120)
     ours.start()
     until("we are healthy again", lambda: ours.http("/health")[0] == 200)
     c.same(5)
@@ -91,12 +70,12 @@ def joins(stage, kind):
     c.same()
 
 
-def joins_35(stage):
-    joins(stage, "etcd35")
+def test_covey_joins_etcd35(scenario):
+    join_etcd_cluster(scenario, "etcd35")
 
 
-def joins_34(stage):
-    joins(stage, "etcd34")
+def test_covey_joins_etcd34(scenario):
+    join_etcd_cluster(scenario, "etcd34")
 
 
 class MixedLoad:
@@ -110,9 +89,9 @@ class MixedLoad:
             (self.put, self.put, self.delete, self.transaction, self.transaction, self.lease, self.compact, self.users))]
         for thread in self.threads:
             thread.start()
+        cleanup.defer(self.stop)
 
     def run(self, what, seed):
-        import random
         rng = random.Random(self.random.random() + seed)
         while not self.stopped:
             nodes = [n for n in self.c if n.running]
@@ -120,7 +99,7 @@ class MixedLoad:
                 what(rng.choice(nodes), rng)
                 self.done[what.__name__] += 1
             except grpc.RpcError as error:
-                self.problems["%s %s" % (what.__name__, words(error)[:70])] += 1
+                self.problems["%s %s" % (what.__name__, error_text(error)[:70])] += 1
                 time.sleep(0.02)
             except ValueError:
                 pass
@@ -130,15 +109,15 @@ class MixedLoad:
         for thread in self.threads:
             thread.join(20)
 
-    def ask(self, node, method, **fields):
+    def call(self, node, method, **fields):
         return node.call(method, seconds=3, metadata=self.token, **fields)
 
     def put(self, node, rng):
-        self.ask(node, "KV/Put", key=b"k/%d" % rng.randrange(200), value=rng.randbytes(rng.randrange(100)))
+        self.call(node, "KV/Put", key=b"k/%d" % rng.randrange(200), value=rng.randbytes(rng.randrange(100)))
 
     def delete(self, node, rng):
         start = rng.randrange(200)
-        self.ask(node, "KV/DeleteRange", key=b"k/%d" % start, range_end=b"k/%d" % (start + rng.randrange(1, 4)))
+        self.call(node, "KV/DeleteRange", key=b"k/%d" % start, range_end=b"k/%d" % (start + rng.randrange(1, 4)))
         time.sleep(0.01)
 
     def transaction(self, node, rng):
@@ -156,100 +135,100 @@ class MixedLoad:
             nested = branch.add().request_txn
             inner = nested.success.add().request_put
             inner.key, inner.value = b"n/%d" % rng.randrange(50), b"nested"
-        self.ask(node, "KV/Txn", message=request)
+        self.call(node, "KV/Txn", message=request)
 
     def lease(self, node, rng):
-        lease = self.ask(node, "Lease/LeaseGrant", TTL=rng.choice((2, 3, 100))).ID
+        lease = self.call(node, "Lease/LeaseGrant", TTL=rng.choice((2, 3, 100))).ID
         for number in range(3):
-            self.ask(node, "KV/Put", key=b"x/%d" % rng.randrange(50), value=b"leased %d" % number, lease=lease)
+            self.call(node, "KV/Put", key=b"x/%d" % rng.randrange(50), value=b"leased %d" % number, lease=lease)
         if rng.random() < 0.5:
-            self.ask(node, "Lease/LeaseRevoke", ID=lease)
+            self.call(node, "Lease/LeaseRevoke", ID=lease)
         time.sleep(0.05)
 
     def compact(self, node, rng):
         time.sleep(rng.uniform(0.5, 1.5))
-        revision = self.ask(node, "KV/Range", key=b"k").header.revision
-        self.ask(node, "KV/Compact", revision=max(1, revision - rng.randrange(200, 800)))
+        revision = self.call(node, "KV/Range", key=b"k").header.revision
+        self.call(node, "KV/Compact", revision=max(1, revision - rng.randrange(200, 800)))
 
     def users(self, node, rng):
         time.sleep(0.1)
         name = "u%d" % rng.randrange(5)
         what = rng.randrange(6)
         if what == 0:
-            self.ask(node, "Auth/UserAdd", name=name, password="p")
+            self.call(node, "Auth/UserAdd", name=name, password="p")
         elif what == 1:
-            self.ask(node, "Auth/RoleAdd", name=name)
+            self.call(node, "Auth/RoleAdd", name=name)
         elif what == 2:
-            self.ask(node, "Auth/UserGrantRole", user=name, role=name)
+            self.call(node, "Auth/UserGrantRole", user=name, role=name)
         elif what == 3:
             request = node.type("Auth/RoleGrantPermission")(name=name)
             request.perm.permType, request.perm.key, request.perm.range_end = 2, b"a", b"c"
-            self.ask(node, "Auth/RoleGrantPermission", message=request)
+            self.call(node, "Auth/RoleGrantPermission", message=request)
         elif what == 4:
-            self.ask(node, "Auth/UserDelete", name=name)
+            self.call(node, "Auth/UserDelete", name=name)
         else:
-            self.ask(node, "Auth/RoleDelete", name=name)
+            self.call(node, "Auth/RoleDelete", name=name)
 
 
-def garbled(stage):
+def test_fuzzed_requests(scenario):
     """Fuzzed requests that a Covey member accepts crash no member, and all members apply them identically.
 
     Excluded is what old etcd releases handle differently: several simultaneous alarms, and permissions inside transactions.
     """
-    c = stage.cluster(kind=["covey", "etcd35", "etcd34"])
-    generator = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../.build/debug/covey-fuzz")
-    said = subprocess.run(
-        [generator, "--seed", str(stage.seed), "--seconds", "3", "--members", "%s:%d" % (c[1].host, CLIENT_PORT),
+    c = scenario.cluster(kind=["covey", "etcd35", "etcd34"])
+    generator = scenario.env.fuzzer
+    output = subprocess.run(
+        [generator, "--seed", str(scenario.seed), "--seconds", "3", "--members", "%s:%d" % (c[1].host, CLIENT_PORT),
          "--without", "/Alarm,/AuthEnable"],
         stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     for node in c:
-        expect(node.running, "%s, a member of %s, still runs; %s" % (node.name, node.kind, said.stdout))
-    expect(said.returncode == 0, said.stdout)
+        expect(node.running, "%s, a member of %s, still runs; %s" % (node.name, node.kind, output.stdout))
+    expect(output.returncode == 0, output.stdout)
 
-    held = []
+    hashes = []
 
-    def level():
-        answers = [json.loads(n.http("/members/hashkv", PEER_PORT, body=b'{"revision":0}')[1]) for n in c]
-        held[:] = [(a["header"]["revision"], a["hash"], a.get("compact_revision")) for a in answers]
-        return len(set(held)) == 1
+    def hashes_match():
+        responses = [json.loads(n.http("/members/hashkv", PEER_PORT, body=b'{"revision":0}')[1]) for n in c]
+        hashes[:] = [(a["header"]["revision"], a["hash"], a.get("compact_revision")) for a in responses]
+        return len(set(hashes)) == 1
     try:
-        until("all members hold the same", level)
+        until("all members hold the same", hashes_match)
     except Failure as failure:
-        raise Failure("%s: revision, hash, compacted: %s" % (failure, held)) from failure
-    return "%s, then revision %d everywhere" % (said.stdout.strip().split("\n")[-1], held[0][0])
+        raise Failure("%s: revision, hash, compacted: %s" % (failure, hashes)) from failure
+    print("%s, then revision %d everywhere" % (output.stdout.strip().split("\n")[-1], hashes[0][0]))
 
 
-def same_users(c):
+def expect_same_users(c):
     """Expects the same users and roles on all members. It avoids AuthStatus: etcd 3.5.1 proposes that request, and etcd 3.4 panics when
     it finds it in the log."""
-    def told(node):
+    def users_and_roles(node):
         users = node.call("Auth/UserList").users
         roles = node.call("Auth/RoleList").roles
         return (
             [(u, list(node.call("Auth/UserGet", name=u).roles)) for u in users],
             # Only some releases list the permissions of the root role.
             [(r, [(p.permType, p.key, p.range_end) for p in node.call("Auth/RoleGet", role=r).perm]) for r in roles if r != "root"])
-    stories = {n.name: told(n) for n in c.running}
-    expect(len({repr(s) for s in stories.values()}) == 1, "users and roles differ: %s" % stories)
+    by_member = {n.name: users_and_roles(n) for n in c.running}
+    expect(len({repr(s) for s in by_member.values()}) == 1, "users and roles differ: %s" % by_member)
 
 
-def all_kinds_under_load(stage):
+def test_all_kinds_under_load(scenario):
     """Runs rounds of load on one member of each kind while members are killed, stopped and restarted, and compares all state."""
-    c = stage.cluster(kind=["covey", "etcd35", "etcd34"], flags=SOON)
+    c = scenario.cluster(kind=["covey", "etcd35", "etcd34"], flags=SHORT_LOG)
     c[1].call("Auth/UserAdd", name="root", password="r")
     c[1].call("Auth/RoleAdd", name="root")
     c[1].call("Auth/UserGrantRole", user="root", role="root")
-    seconds, compared, total, problems, faults = stage.programs.seconds or 30, 0, collections.Counter(), collections.Counter(), 0
+    seconds, compared, total, problems, faults = scenario.seconds or 30, 0, collections.Counter(), collections.Counter(), 0
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        load = MixedLoad(c, stage.random)
+        load = MixedLoad(c, scenario.random)
         round_end = min(end, time.monotonic() + 15)
         while time.monotonic() < round_end:
-            time.sleep(stage.random.uniform(0.3, 1.5))
-            victim = stage.random.choice(list(c))
-            what = stage.random.choice(("kill", "stop", "lead"))
+            time.sleep(scenario.random.uniform(0.3, 1.5))
+            victim = scenario.random.choice(list(c))
+            what = scenario.random.choice(("kill", "stop", "lead"))
             faults += 1
-            stage.tally.faults[what] += 1
+            scenario.tally.faults[what] += 1
             if what == "lead":
                 try:
                     c.lead(victim)
@@ -261,7 +240,7 @@ def all_kinds_under_load(stage):
                 victim.stop()
             else:
                 victim.kill()
-            time.sleep(stage.random.uniform(0, 1.5))
+            time.sleep(scenario.random.uniform(0, 1.5))
             victim.start()
             until("%s is healthy" % victim.name, lambda: victim.http("/health")[0] == 200, 40)
         load.stop()
@@ -277,22 +256,21 @@ def all_kinds_under_load(stage):
         c[3].call("Auth/AuthDisable", metadata=(("token", token),))
         until("auth is off everywhere", lambda: all(n.put("auth/off", "1") for n in c))
         compared += c.same(20)
-        same_users(c)
-        if stage.programs.seconds:
-            print("so far %s, faults %d, refused %s" % (dict(total), faults, dict(problems.most_common(6))), flush=True)
-    stage.tally.operations += sum(total.values())
+        expect_same_users(c)
+        print("so far %s, faults %d, refused %s" % (dict(total), faults, dict(problems.most_common(6))), flush=True)
+    scenario.tally.operations += sum(total.values())
     expect(total["transaction"] > 50 and total["compact"] > 2 and total["lease"] > 10, "the load did little: %s" % total)
-    return "HashKV alike at %d revisions after %s, %d faults" % (compared, dict(total), faults)
+    print("HashKV alike at %d revisions after %s, %d faults" % (compared, dict(total), faults))
 
 
-def walk(stage):
+def test_rolling_replacement(scenario):
     """Replaces three etcd members with Covey members one by one, and back again, while a writer and a watcher run."""
     # Pin the version: a cluster of only Covey members would upgrade itself, and etcd 3.5 could not rejoin.
-    c = stage.cluster(kind=["etcd35"] * 3, flags={"covey": ["--api-level", "3.5"]})
+    c = scenario.cluster(kind=["etcd35"] * 3, flags={"covey": ["--api-level", "3.5"]})
     writer = Writer(lambda: c.running)
     watch = Watch(lambda: c.running, b"w/", b"w0", 1)
     until("writes flow", lambda: len(writer.acknowledged) > 50)
-    silences, number = [], 3
+    gaps, number = [], 3
     for kind in ("covey", "etcd35"):
         for old in list(c):
             writer.reset()
@@ -306,12 +284,12 @@ def walk(stage):
                 c.lead(new)
             elif old.number % 3 == 0:
                 c.lead(old)
-            until("%s may be removed" % old.name, lambda: removed(via, member), 30, 0.2)
+            until("%s may be removed" % old.name, lambda: try_remove(via, member), 30, 0.2)
             old.ended(30)
             del c.nodes[old.number]
             count = len(writer.acknowledged)
             until("writes go on", lambda: len(writer.acknowledged) > count + 20)
-            silences.append("%s->%s %.0f ms" % (old.kind, new.kind, writer.longest * 1000))
+            gaps.append("%s->%s %.0f ms" % (old.kind, new.kind, writer.longest * 1000))
         expect({n.kind for n in c} == {kind} and len(c.nodes) == 3, "all are " + kind)
         c.same(10)
     writer.stop()
@@ -328,18 +306,8 @@ def walk(stage):
     for number, revision in writer.acknowledged.items():
         expect(seen.get(revision) == (b"w/%d" % (number % 50), b"%d" % number), "write %d, acknowledged at %d: %s" % (
             number, revision, seen.get(revision)))
-    return "%d writes, %d failed, %d events; longest silences: %s" % (
-        len(writer.acknowledged), len(writer.failed), len(watch.events), ", ".join(silences))
-
-
-def removed(via, member):
-    try:
-        via.call("Cluster/MemberRemove", ID=member)
-        return True
-    except grpc.RpcError as error:
-        if "member not found" in words(error):
-            return True
-        return False
+    print("%d writes, %d failed, %d events; longest silences: %s" % (
+        len(writer.acknowledged), len(writer.failed), len(watch.events), ", ".join(gaps)))
 
 
 class Flood:
@@ -350,21 +318,22 @@ class Flood:
         self.node, self.done, self.errors, self.stopped = node, 0, collections.Counter(), False
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
+        cleanup.defer(self.stop)
 
     def run(self):
         method = "/etcdserverpb.KV/Put"
-        request, answer = self.node.cluster.programs.methods[method]
+        request, response = self.node.cluster.env.methods[method]
         put = self.node.open().unary_unary(
-            method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
-        flying = collections.deque()
-        while flying or not self.stopped:
-            while len(flying) < self.WIDTH and not self.stopped:
-                flying.append(put.future(request(key=b"flood/" + self.node.name.encode(), value=b"x"), timeout=20))
-            future = flying.popleft()
+            method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
+        in_flight = collections.deque()
+        while in_flight or not self.stopped:
+            while len(in_flight) < self.WIDTH and not self.stopped:
+                in_flight.append(put.future(request(key=b"flood/" + self.node.name.encode(), value=b"x"), timeout=20))
+            future = in_flight.popleft()
             if future.exception() is None:
                 self.done += 1
             else:
-                self.errors[words(future.exception()).split(";")[0]] += 1
+                self.errors[error_text(future.exception()).split(";")[0]] += 1
                 time.sleep(0.002)
 
     def stop(self):
@@ -372,20 +341,21 @@ class Flood:
         self.thread.join(30)
 
 
-def leader_removed_by_a_real_member(stage):
+@pytest.mark.serial
+def test_covey_leader_removed_by_an_etcd_member(scenario):
     """An etcd member proposes the removal of a Covey leader without transferring leadership first. No put may time out because of that,
     on the leader or on a follower. With two members, the proposer must become the next leader."""
-    clusters = [stage.cluster(kind=["covey"] + ["etcd35"] * others) for others in (1, 2)]
+    clusters = [scenario.cluster(kind=["covey"] + ["etcd35"] * others) for others in (1, 2)]
     lines = []
     for c in clusters:
         problem, line = removal_under_flood(c)
         if problem:
             # On an overloaded machine the leadership transfer can be too late. The result is then the same as in an etcd cluster.
             lines.append("first " + problem)
-            problem, line = removal_under_flood(stage.cluster(kind=[n.kind for n in c]))
+            problem, line = removal_under_flood(scenario.cluster(kind=[n.kind for n in c]))
         expect(not problem, "%s (%s)" % (problem, "; ".join(lines)))
         lines.append(line)
-    return "; ".join(lines)
+    print("; ".join(lines))
 
 
 def removal_under_flood(c):
@@ -398,7 +368,7 @@ def removal_under_flood(c):
     def remove():
         # Rejected until the members have been connected for five seconds. Leadership may have moved in the meantime.
         c.lead(leader)
-        return removed(via, member)
+        return try_remove(via, member)
     until("the leader may be removed", remove, 40, 0.2)
     expect(leader.ended(20) == 0, "the removed leader ended with status %s" % leader.process.returncode)
     counts = [flood.done for flood in floods[1:]]
@@ -422,17 +392,17 @@ def tool(argv, environment=None, **more):
     return done.stdout
 
 
-def backups_cross_over(stage):
+def test_backups_restore_across_implementations(scenario):
     """A snapshot saved from one implementation is restored with the other's tools and served by its members."""
-    programs = stage.programs
-    etcdctl, etcdutl = (os.path.join(programs.tools35, name) for name in ("etcdctl", "etcdutl"))
+    env = scenario.env
+    etcdctl, etcdutl = (os.path.join(env.etcd35, name) for name in ("etcdctl", "etcdutl"))
     restores = {
-        "etcd35": [etcdutl, "snapshot", "restore"], "covey": [programs.covey, "util", "snapshot", "restore"],
+        "etcd35": [etcdutl, "snapshot", "restore"], "covey": [env.covey, "util", "snapshot", "restore"],
         "etcd34": ["/usr/bin/etcdctl", "snapshot", "restore"]}
     for source, targets in (("covey", ("etcd35", "etcd34")), ("etcd35", ("covey",)), ("etcd34", ("covey",))):
-        old = stage.cluster(kind=[source] * 3, flags=SOON)
+        old = scenario.cluster(kind=[source] * 3, flags=SHORT_LOG)
         leader = old.leader()
-        bulk(leader, 1200, size=200)
+        put_many(leader, 1200, size=200)
         lease = leader.call("Lease/LeaseGrant", TTL=5000).ID
         leader.put("leased", "1", lease=lease)
         leader.call("KV/DeleteRange", key=b"bulk/1", range_end=b"bulk/2")
@@ -448,15 +418,15 @@ def backups_cross_over(stage):
         status = tool([etcdutl, "snapshot", "status", file, "-w", "json"])
         expect('"totalKey"' in status, "status: " + status)
         for target in targets:
-            new = stage.unstarted(kind=[target] * 3)
+            new = scenario.unstarted(kind=[target] * 3)
             initial = ",".join("%s=%s" % (n.name, n.peer_url) for n in new)
             for node in new:
                 tool(restores[target] + [
                     file, "--name", node.name, "--initial-cluster", initial, "--initial-advertise-peer-urls", node.peer_url,
                     "--initial-cluster-token", "scenario", "--data-dir", node.data])
             new.start()
-            answer = new[1].call("KV/Range", key=b"k")
-            revision = answer.header.revision
+            response = new[1].call("KV/Range", key=b"k")
+            revision = response.header.revision
             expect(new[2].hash(revision)[0] == old[1].hash(revision)[0], "HashKV of the %s differs at %d" % (target, revision))
             expect(new[3].get("bulk/7") == old[1].get("bulk/7"), "a key")
             expect(new[2].call("Lease/LeaseTimeToLive", ID=lease, keys=True).keys[0] == b"leased", "the lease")
@@ -472,42 +442,42 @@ def backups_cross_over(stage):
             node.kill()
 
 
-def received_in_pieces(stage):
+def test_crash_during_snapshot_install(scenario):
     """A member crashes at each step of installing a snapshot, and recovers after a restart. A snapshot from Covey is written to a store
     as it arrives; one from etcd is saved as a file first."""
     for kind in ("covey", "etcd35"):
-        c = stage.cluster(kind=[kind] * 3, flags=SOON)
+        c = scenario.cluster(kind=[kind] * 3, flags=SHORT_LOG)
         leader = c.leader()
         # Cover pages with many pairs, pairs that span many pages, and inline buckets.
-        bulk(leader, 2500 if kind == "covey" else REAL_KEEPS + 500, keys=1500)
+        put_many(leader, 2500 if kind == "covey" else ETCD_RETAINED_ENTRIES + 500, keys=1500)
         for number, size in enumerate((1, 4000, 100_000, 1_000_000)):
             leader.put("large/%d" % number, b"%d" % number * size)
         leader.call("Lease/LeaseGrant", TTL=1000)
-        for number, place in enumerate(("snapshot.kept", "snapshot.marked", "snapshot.swap")):
+        for number, failpoint in enumerate(("snapshot.kept", "snapshot.marked", "snapshot.swap")):
             node = c.add(10 + number, kind="covey", learner=True, start=False)
-            node.start("existing", list(c), failpoints=place + "=exit")
-            expect(node.ended() == 86, "it ends at " + place)
+            node.start("existing", list(c), failpoints=failpoint + "=exit")
+            expect(node.ended() == 86, "it ends at " + failpoint)
             node.start("existing")
-            until("it has the data after " + place, lambda: node.get("large/3", serializable=True) == b"3" * 1_000_000)
+            until("it has the data after " + failpoint, lambda: node.get("large/3", serializable=True) == b"3" * 1_000_000)
             c.promote(node)
             c.same(3)
             store = os.path.join(node.data, "member")
             left = [n for n in os.listdir(store) + os.listdir(os.path.join(store, "snap"))
                     if n.startswith("tmp") or n.endswith((".snap.db", ".received", ".old", ".new")) or "incoming" in n]
-            expect(not left, "nothing is left over after %s: %s" % (place, left))
+            expect(not left, "nothing is left over after %s: %s" % (failpoint, left))
             # A snapshot that is not yet recorded in the WAL is sent again; a recorded one is installed from disk.
-            said = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
-            expect((said in node.log()) == (place != "snapshot.kept"), "it goes on from what it has after " + place)
+            output = {"covey": "replacing the store with the one received", "etcd35": "restoring the store from the received"}[kind]
+            expect((output in node.log()) == (failpoint != "snapshot.kept"), "it goes on from what it has after " + failpoint)
             leader.call("Cluster/MemberRemove", ID=node.member)
             c.forget(node)
         for node in c:
             node.kill()
 
 
-def moved_members_are_joined(stage):
+def test_join_after_peer_urls_changed(scenario):
     """All members have moved to new peer URLs but still advertise the old ones, because the flag only matters at the first start and is
     rarely updated. A joining Covey member must use the URLs from the member list."""
-    c = stage.cluster(kind=["covey", "etcd35", "etcd34"])
+    c = scenario.cluster(kind=["covey", "etcd35", "etcd34"])
     for node in c:
         old, node.peer_url = node.peer_url, node.peer_url.replace(":34380", ":34381")
         until("%s may move" % node.name, lambda: c.leader().call("Cluster/MemberUpdate", ID=node.id, peerURLs=[node.peer_url]))
@@ -521,7 +491,3 @@ def moved_members_are_joined(stage):
         c.same()
         leader.call("Cluster/MemberRemove", ID=ours.member)
         c.forget(ours)
-
-
-if __name__ == "__main__":
-    scenario_main([joins_35, joins_34, garbled, all_kinds_under_load, moved_members_are_joined, walk, leader_removed_by_a_real_member, received_in_pieces, backups_cross_over])

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Partitions three members from each other under load, and checks that every history is linearizable.
 
 The test runs in a private network namespace with a bridge for the clients. Each member has its own namespace, connected by a veth pair.
@@ -8,21 +7,24 @@ while clients still reach both. An old leader that still has clients must theref
 
 import os
 import subprocess
-import sys
 import time
 
-from cluster import expect, scenario_main, until
-from faults import FLAGS, Load
+import pytest
 
-INSIDE = "COVEY_PARTITIONS_INSIDE"
-NOWHERE = "02:00:00:00:00:ff"
+from harness.checks import expect
+from harness.cluster import until
+from harness.load import FLAGS, Load
+
+pytestmark = pytest.mark.serial
+
+UNUSED_MAC = "02:00:00:00:00:ff"
 
 
-def ip(*words):
-    subprocess.run(["ip"] + [str(w) for w in words], check=True, capture_output=True)
+def ip(*args):
+    subprocess.run(["ip"] + [str(w) for w in args], check=True, capture_output=True)
 
 
-class Cables:
+class BridgedNetwork:
     """A network for members (compare `Loopback`): namespaces connected by a bridge, with links that can be cut."""
 
     def __init__(self, count):
@@ -40,24 +42,24 @@ class Cables:
             until("the namespace is there", lambda: os.readlink("/proc/%d/ns/net" % holder.pid) != mine)
             ip("link", "add", "m%d" % number, "type", "veth", "peer", "name", "eth0", "netns", holder.pid)
             ip("link", "set", "m%d" % number, "master", "hub", "up")
-            for words in (
-                    ["link", "set", "lo", "up"], ["link", "set", "eth0", "address", self.hardware(number), "up"],
+            for args in (
+                    ["link", "set", "lo", "up"], ["link", "set", "eth0", "address", self.mac_address(number), "up"],
                     ["addr", "add", self.host(number) + "/24", "dev", "eth0"]):
-                self.inside(number, *words)
+                self.inside(number, *args)
         self.heal()
 
     @staticmethod
-    def hardware(number):
+    def mac_address(number):
         return "02:00:00:00:00:%02x" % number
 
     def host(self, number):
         return "10.77.0.%d" % number
 
-    def enter(self, number):
+    def command_prefix(self, number):
         return ["nsenter", "--net=/proc/%d/ns/net" % self.holders[number].pid]
 
-    def inside(self, number, *words):
-        subprocess.run(self.enter(number) + ["ip"] + [str(w) for w in words], check=True, capture_output=True)
+    def inside(self, number, *args):
+        subprocess.run(self.command_prefix(number) + ["ip"] + [str(w) for w in args], check=True, capture_output=True)
 
     def route(self, a, b, address):
         self.inside(a, "neigh", "replace", self.host(b), "lladdr", address, "dev", "eth0", "nud", "permanent")
@@ -66,13 +68,13 @@ class Cables:
         """Drops the packets from `a` to `b` and, if `both` is true, those from `b` to `a`."""
         for x, y in ((a, b), (b, a))[:2 if both else 1]:
             self.cuts.add((x, y))
-            self.route(x, y, NOWHERE)
+            self.route(x, y, UNUSED_MAC)
 
     def heal(self):
         for a in self.holders:
             for b in self.holders:
                 if a != b:
-                    self.route(a, b, self.hardware(b))
+                    self.route(a, b, self.mac_address(b))
         self.cuts = set()
 
     def end(self):
@@ -81,7 +83,7 @@ class Cables:
             holder.wait()
 
 
-def partition(c, place, rng):
+def partition(c, network, rng):
     """Creates a random partition. Returns its kind, the previous leader and the other members."""
     leader = c.leader()
     others = [n for n in c if n is not leader]
@@ -90,72 +92,72 @@ def partition(c, place, rng):
                        "one way", "leader alone, then the next"))
     if kind.startswith("leader alone"):
         for node in others:
-            place.cut(leader.number, node.number)
+            network.cut(leader.number, node.number)
     elif kind == "follower alone":
         for node in c:
             if node is not a:
-                place.cut(a.number, node.number)
+                network.cut(a.number, node.number)
     elif kind == "all alone":
-        place.cut(leader.number, a.number)
-        place.cut(leader.number, b.number)
-        place.cut(a.number, b.number)
+        network.cut(leader.number, a.number)
+        network.cut(leader.number, b.number)
+        network.cut(a.number, b.number)
     elif kind == "one link":
-        place.cut(leader.number, a.number)
+        network.cut(leader.number, a.number)
     elif kind == "leader deaf":
         for node in others:
-            place.cut(node.number, leader.number, both=False)
+            network.cut(node.number, leader.number, both=False)
     elif kind == "leader dumb":
         for node in others:
-            place.cut(leader.number, node.number, both=False)
+            network.cut(leader.number, node.number, both=False)
     else:
-        place.cut(*rng.choice(((leader.number, a.number), (a.number, leader.number), (a.number, b.number))), both=False)
+        network.cut(*rng.choice(((leader.number, a.number), (a.number, leader.number), (a.number, b.number))), both=False)
     return kind, leader, others
 
 
-def partitions_under_load(stage):
-    place = Cables(3)
+@pytest.mark.network_namespace
+def test_partitions_under_load(scenario):
+    network = BridgedNetwork(3)
     try:
-        c = stage.cluster(3, flags=FLAGS, place=place)
-        seconds, unknown, rounds, tally = stage.programs.seconds or 45, 0, 0, stage.tally
-        until_when = time.monotonic() + seconds
-        while time.monotonic() < until_when:
+        c = scenario.cluster(3, flags=FLAGS, network=network)
+        seconds, unknown, rounds, tally = scenario.seconds or 40, 0, 0, scenario.tally
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
             rounds += 1
-            load = Load(c, stage.seed + rounds)
-            end = min(time.monotonic() + 30, until_when)
+            load = Load(c, scenario.seed + rounds)
+            end = min(time.monotonic() + 30, deadline)
             while time.monotonic() < end:
-                time.sleep(stage.random.uniform(0.1, 0.6))
-                kind, leader, others = partition(c, place, stage.random)
+                time.sleep(scenario.random.uniform(0.1, 0.6))
+                kind, leader, others = partition(c, network, scenario.random)
                 tally.faults[kind] += 1
                 began = time.monotonic()
                 if kind.startswith("leader alone"):
                     until("the majority has a new leader", lambda: others[0].put("gap", "1", seconds=0.5), 30)
                     tally.gaps.append(time.monotonic() - began)
                     if kind != "leader alone":
-                        place.heal()
+                        network.heal()
                         second = c.leader()
                         for node in c:
                             if node is not second:
-                                place.cut(second.number, node.number)
+                                network.cut(second.number, node.number)
                 elif kind in ("one link", "one way", "follower alone"):
                     # A majority is still connected, so some member must serve writes.
                     until("somebody is served while " + kind, lambda: any(
                         served(n) for n in c), 30)
-                time.sleep(stage.random.choice((0, 0.3, 1, 2.5, 6)))
-                place.heal()
+                time.sleep(scenario.random.choice((0, 0.3, 1, 2.5, 6)))
+                network.heal()
                 c.ready()
                 count = load.operations()
                 until("clients are served again", lambda: load.operations() > count + 20, 30)
             load.stop()
-            tally.operations += load.judge()
+            tally.operations += load.check_history()
             unknown += load.unknown()
             expect(c.same(5), "compared")
-            if stage.programs.seconds:
-                print("round %d: %d operations so far, %d unknown, cuts %s, errors %s" % (
-                    rounds, tally.operations, unknown, dict(tally.faults), load.errors()), flush=True)
-        return "%d operations (%d unknown) linearizable under %s; %s" % (
-            tally.operations, unknown, dict(tally.faults), tally.gap_line())
+            print("round %d: %d operations so far, %d unknown, cuts %s, errors %s" % (
+                rounds, tally.operations, unknown, dict(tally.faults), load.errors()), flush=True)
+        print("%d operations (%d unknown) linearizable under %s; %s" % (
+            tally.operations, unknown, dict(tally.faults), tally.gap_line()))
     finally:
-        place.end()
+        network.end()
 
 
 def served(node):
@@ -164,16 +166,3 @@ def served(node):
         return True
     except Exception:  # noqa: BLE001: any error means that this member does not serve.
         return False
-
-
-if __name__ == "__main__":
-    if os.environ.get(INSIDE) != "yes":
-        privately = ["unshare", "--net"] if os.geteuid() == 0 else ["unshare", "--map-root-user", "--net"]
-        possible = subprocess.run(
-            privately + ["sh", "-c", "ip link set lo up && ip link add x type bridge && ip link add y type veth peer name z"],
-            capture_output=True, text=True)
-        if possible.returncode != 0:
-            print("NOT RUN: this machine gives no network namespaces: " + possible.stderr.strip())
-            sys.exit(77)
-        os.execvpe(privately[0], privately + [sys.executable] + sys.argv, {**os.environ, INSIDE: "yes"})
-    scenario_main([partitions_under_load])

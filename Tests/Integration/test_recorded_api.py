@@ -3,9 +3,7 @@
 The recordings and the intentional deviations from them are in Tests/Unit/Server/Data.
 """
 
-import argparse
 import base64
-import concurrent.futures
 import hashlib
 import http.client
 import json
@@ -13,29 +11,32 @@ import os
 import queue
 import re
 import socket
-import sys
-import tempfile
 import threading
 import time
 
 import grpc
+import pytest
 from google.protobuf import json_format
 
-from peers import ALWAYS_MASKED, UNLIMITED, Server, compile_protos, free_port, masked
+from harness import ROOT
+from harness.addresses import free_port
+from harness.checks import expect
+from harness.server import ALWAYS_MASKED, UNLIMITED, Server, masked
 
+pytestmark = pytest.mark.background
 
 # Fields added after 3.5, which its recordings do not have.
 NEWER_FIELDS = ["dbSizeQuota", "downgradeInfo", "storageVersion", "hash_revision"]
 
 
-def whole(messages):
+def merge_chunks(messages):
     """Merges the chunks of a streamed range, whose boundaries may differ. Only the last chunk may have fields other than `kvs`."""
-    pieces = [m["range_response"] for m in messages if "range_response" in m]
-    if not pieces:
+    chunks = [m["range_response"] for m in messages if "range_response" in m]
+    if not chunks:
         return messages
-    if any(set(piece) - {"kvs"} for piece in pieces[:-1]):
-        return "more than keys before the last piece"
-    return {**pieces[-1], "kvs": [pair for piece in pieces for pair in piece.get("kvs", [])]}
+    if any(set(chunk) - {"kvs"} for chunk in chunks[:-1]):
+        return "more than keys before the last chunk"
+    return {**chunks[-1], "kvs": [pair for chunk in chunks for pair in chunk.get("kvs", [])]}
 
 
 class Replay:
@@ -156,8 +157,6 @@ class Replay:
     def metadata(self, step):
         result = []
         for k, v in step.get("metadata") or []:
-            user = "root" if "root" in step["name"] and "root" in self.tokens else "u1"
-            token = self.tokens.get(user) or self.tokens.get("last") or ""
             result.append((k, v.replace("<token>", self.token_for(step))))
         return result
 
@@ -205,13 +204,13 @@ class Replay:
         if difference is None and data is not None:
             self.learn_token(step, data)
             self.learn_ids(step, data)
-            answer = step.get("response_hex")
+            recorded_response = step.get("response_hex")
             if deviation and "response" in deviation:
                 got = masked(self.decode(step["method"], data), ALWAYS_MASKED + (step.get("mask") or []))
                 if got != deviation["response"]:
                     difference = "got %s, wanted (deviation) %s" % (json.dumps(got), json.dumps(deviation["response"]))
-            elif answer is not None and not (deviation and "status" in deviation):
-                difference = self.same(step["method"], data, bytes.fromhex(answer),
+            elif recorded_response is not None and not (deviation and "status" in deviation):
+                difference = self.same(step["method"], data, bytes.fromhex(recorded_response),
                                        ALWAYS_MASKED + (step.get("mask") or [])
                                        + (["header.revision"] if where.startswith("quota/") else []))
         self.fail(where, difference) if difference else self.ok()
@@ -242,8 +241,8 @@ class Replay:
         difference = self.status_difference(step, wanted, error)
         if difference is None and "responses" in step:
             masks = ALWAYS_MASKED + (step.get("mask") or [])
-            got = whole([masked(self.decode(step["method"], m), masks) for m in messages])
-            want = whole([masked(m, masks) for m in step["responses"]])
+            got = merge_chunks([masked(self.decode(step["method"], m), masks) for m in messages])
+            want = merge_chunks([masked(m, masks) for m in step["responses"]])
             if got != want:
                 difference = "got %s, wanted %s" % (json.dumps(got), json.dumps(want))
         if difference is None and "summary" in step and step["summary"].get("last_blob_is_sha256_of_previous"):
@@ -431,10 +430,10 @@ class Replay:
             data = b""
             try:
                 while True:
-                    piece = response.read1(65536)
-                    if not piece:
+                    chunk = response.read1(65536)
+                    if not chunk:
                         break
-                    data += piece
+                    data += chunk
             except (socket.timeout, TimeoutError):
                 pass
             return response.status, {k.lower(): v for k, v in response.getheaders()}, data.decode(errors="replace")
@@ -462,19 +461,15 @@ class Replay:
 
     # -- a scenario
 
-    def scenario(self, command, path, only):
+    def scenario(self, command, path):
         with open(path) as f:
             scenario = json.load(f)
         name = scenario["scenario"]
         steps = scenario["steps"]
-        wanted = [s for o in only for n, _, s in [o.partition("/")] if n == name]
-        if only and not wanted:
-            return
         self.observe_proclaim = next((s["request_hex"] for s in steps if s["name"] == "proclaim-2"), "")
         self.newer_fields = NEWER_FIELDS if " 3.5." in scenario["recorded_from"] else []
         self.tokens, self.own_ids, self.own_urls = {}, {}, {}
         server = Server(command, scenario["server_flags"])
-        failed_before = self.failed
         try:
             self.channel = grpc.insecure_channel("127.0.0.1:%d" % server.client, options=UNLIMITED)
             time.sleep(0.5)
@@ -497,50 +492,33 @@ class Replay:
                         getattr(self, kind)(where, step)
                 except Exception as e:  # One failing step must not hide the others.
                     self.fail(where, "%s: %s" % (type(e).__name__, e))
-                if wanted and step["name"] in wanted:
-                    break
             self.channel.close()
         finally:
             server.stop()
-            if self.failed > failed_before:
-                self.lines.append("-- end of the server's log for %s:\n%s" % (name, server.text()))
-            server.remove()
 
 
-def main():
-    p = argparse.ArgumentParser()
-    p.add_argument("--server", required=True)
-    p.add_argument("--vectors", required=True)
-    p.add_argument("--protos", required=True)
-    p.add_argument("--deviations")
-    p.add_argument("--only", action="append", default=[])
-    a = p.parse_args()
-    deviations = {}
-    if a.deviations:
-        with open(a.deviations) as f:
-            deviations = json.load(f)
-    with tempfile.TemporaryDirectory() as out:
-        methods = compile_protos(a.protos, out)
-
-        def run(name):
-            replay = Replay(methods, deviations)
-            try:
-                replay.scenario(a.server, os.path.join(a.vectors, name), a.only)
-            except Exception as e:
-                replay.fail(name, "%s: %s" % (type(e).__name__, e))
-            print("%s: %d passed, %d failed, %d skipped" % (name, replay.passed, replay.failed, replay.skipped))
-            for line in replay.lines:
-                print(line)
-            sys.stdout.flush()
-            return replay
-        # learner.json needs a second member; the cluster tests replay it.
-        names = sorted(n for n in os.listdir(a.vectors) if n.endswith(".json") and n != "learner.json")
-        with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            done = list(pool.map(run, names))
-    failed = sum(r.failed for r in done)
-    print("%d passed, %d failed, %d skipped" % (sum(r.passed for r in done), failed, sum(r.skipped for r in done)))
-    sys.exit(1 if failed else 0)
+DATA = os.path.join(ROOT, "Tests/Unit/Server/Data")
 
 
-if __name__ == "__main__":
-    main()
+def recordings(directory):
+    # learner.json needs a second member; test_membership.py covers learners.
+    return sorted(name for name in os.listdir(os.path.join(DATA, directory)) if name.endswith(".json") and name != "learner.json")
+
+
+def expect_same_responses(env, command, recording, deviations):
+    with open(os.path.join(DATA, deviations)) as file:
+        replay = Replay(env.methods, json.load(file))
+    replay.scenario(command, os.path.join(DATA, recording))
+    print("steps: %d passed, %d failed, %d skipped" % (replay.passed, replay.failed, replay.skipped))
+    expect(replay.failed == 0, "\n".join(replay.lines))
+
+
+@pytest.mark.parametrize("name", recordings("vectors"))
+def test_responses_match_etcd35(env, name):
+    expect_same_responses(env, env.server35, "vectors/" + name, "deviations.json")
+
+
+@pytest.mark.parametrize("name", recordings("vectors-3.7"))
+def test_responses_match_etcd37(env, name):
+    """Covers what 3.5 lacks: the second version of the JSON gateway, streamed ranges, and downgrades."""
+    expect_same_responses(env, env.server + " --api-level 3.7", "vectors-3.7/" + name, "deviations-3.7.json")

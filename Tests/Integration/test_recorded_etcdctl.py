@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Replays recorded etcdctl invocations and compares the output: Covey's etcdctl against etcd, and etcd's etcdctl against Covey.
 
 No binaries of etcd 3.6 and 3.7 can be installed, so their recordings run Covey's tools against Covey's server at that compatibility
@@ -6,23 +5,27 @@ version. Every line of a recording is one invocation (Tests/Unit/Etcdctl/Data/RE
 `DEVIATIONS` with their reasons; any other difference fails the test.
 """
 
-import argparse
 import base64
 import http.client
 import json
 import os
 import re
 import shlex
-import shutil
 import signal
-import socket
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
 
-from peers import free_port
+import pytest
+
+from harness import ROOT
+from harness.addresses import free_port, reserve
+from harness.checks import Failure
+from harness.cluster import until
+
+# The recordings contain fixed ports, so one worker runs these tests one after another.
+pytestmark = [pytest.mark.background, pytest.mark.xdist_group("recorded_ports")]
 
 # Intentional differences, as sequence number -> reason. A listed difference that no longer occurs also fails the test.
 DEVIATIONS = {
@@ -32,7 +35,7 @@ DEVIATIONS = {
     },
 }
 # For the recordings of 3.6 and 3.7, where both server and tools are Covey's.
-OF_LATER = {
+LATER_DEVIATIONS = {
     144: "comparing leases works; etcdctl crashes",
     412: "a directory of ours has no such file",
     500: "the error names the word that was given; etcdctl names another flag's",
@@ -47,17 +50,17 @@ OF_LATER = {
     544: "the same",
     546: "a directory of ours has no such file",
 }
-DEVIATIONS["single-node-3.6.14.jsonl"] = {**OF_LATER, 345: "whether auth is on is told to everybody, as by 3.7"}
+DEVIATIONS["single-node-3.6.14.jsonl"] = {**LATER_DEVIATIONS, 345: "AuthStatus needs no authentication, as in 3.7"}
 DEVIATIONS["single-node-3.7.1.jsonl"] = {
-    **{seq: reason for seq, reason in OF_LATER.items() if seq != 541},
+    **{seq: reason for seq, reason in LATER_DEVIATIONS.items() if seq != 541},
     537: "the same",
     540: "the same",
-    554: "who holds the directory is told instead of a crash",
+    554: "the error names the process that holds the directory; etcdutl crashes",
 }
 # Intentional differences when etcd's etcdctl runs against Covey's server.
 SERVER_DEVIATIONS = {
     "single-node-3.5.1.jsonl": {
-        345: "whether auth is on is told to everybody, as by 3.7",
+        345: "AuthStatus needs no authentication, as in 3.7",
         361: "while auth is on the member list wants a user, as in 3.5.29",
         385: "a learner whose URL was changed stays a learner; 3.5.1 counts it among the voters then",
     },
@@ -86,13 +89,6 @@ def in_any_order(text):
         '(?m)^(ETCD_INITIAL_CLUSTER=")(.*)"$', lambda line: line[1] + ",".join(sorted(line[2].split(","))) + '"', text)
 
 
-def unblocked():
-    """What runs this may have blocked or ignored signals, which programs inherit: a shell's child has none blocked."""
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_SETMASK, [])
-
-
 def recorded(path):
     """Returns the header and records of a recording. A recording with a `base` stores only its differences from that file."""
     with open(path) as lines:
@@ -105,48 +101,48 @@ def recorded(path):
     if "base" not in header:
         return header, records
     below, older = recorded(os.path.join(os.path.dirname(path), header["base"]))
-    answers = ("stdout", "stdout_b64", "stderr", "exit")
+    outputs = ("stdout", "stdout_b64", "stderr", "exit")
     merged = {record["seq"]: record for record in older}
     for record in records:
-        call = {k: v for k, v in merged.get(record["seq"], {}).items() if k not in answers}
+        call = {k: v for k, v in merged.get(record["seq"], {}).items() if k not in outputs}
         merged[record["seq"]] = {**call, **record}
     return {**below, **header}, [merged[seq] for seq in sorted(merged)]
 
 
 class Replay:
-    def __init__(self, arguments):
-        self.arguments = arguments
-        self.header, self.records = recorded(arguments.recordings)
+    def __init__(self, server_command, tool, recordings):
+        self.server_command, self.recordings = server_command, recordings
+        self.header, self.records = recorded(recordings)
         # The compatibility version of the tools. For 3.5 it is not set, because the tools detect it from the server.
-        level = re.search(r"-(3\.\d+)\.\d+\.jsonl$", arguments.recordings)[1]
-        self.level = level if "base" in self.header else None
+        version = re.search(r"-(3\.\d+)\.\d+\.jsonl$", recordings)[1]
+        self.version = version if "base" in self.header else None
         self.masks = {name: mask for name, mask in self.header["masks"].items() if "regex" in mask}
         # Lease IDs are random, and can have fewer digits than the recorded ones.
         if "lease-id" in self.masks:
             mask = self.masks["lease-id"]
             mask["regex"] = mask["regex"].replace("[0-9a-f]{16}", "[0-9a-f]{13,16}").replace(r"\d{18,19}", r"\d{16,19}")
         self.captures = {}
-        self.folder = tempfile.mkdtemp(prefix="ctl-replay-")
-        self.program = os.path.join(self.folder, "bin", "etcdctl")
-        os.mkdir(os.path.dirname(self.program))
+        self.directory = tempfile.mkdtemp(prefix="ctl-replay-")
+        self.binary = os.path.join(self.directory, "bin", "etcdctl")
+        os.mkdir(os.path.dirname(self.binary))
         for name in ("etcdctl", "etcdutl"):
-            os.symlink(os.path.abspath(arguments.ctl), os.path.join(os.path.dirname(self.program), name))
+            os.symlink(os.path.abspath(tool), os.path.join(os.path.dirname(self.binary), name))
 
-    def server_program(self):
-        program, *words = shlex.split(self.arguments.etcd)
-        return [os.path.abspath(program)] + words
+    def server_argv(self):
+        binary, *args = shlex.split(self.server_command)
+        return [os.path.abspath(binary)] + args
 
     # Member IDs derive from the advertised peer URL, so it is kept. The client port is replaced by a free one with as many digits.
     def start_server(self):
-        argv = self.server_program() + self.header["server_argv"][1:]
+        argv = self.server_argv() + self.header["server_argv"][1:]
         url = argv[argv.index("--listen-client-urls") + 1]
         self.ports = (url.rsplit(":", 1)[1], str(free_port()))
         for option in ("--listen-client-urls", "--advertise-client-urls"):
-            argv[argv.index(option) + 1] = self.here(argv[argv.index(option) + 1])
+            argv[argv.index(option) + 1] = self.with_actual_ports(argv[argv.index(option) + 1])
         argv[argv.index("--listen-peer-urls") + 1] = f"http://127.0.0.1:{free_port()}"
         self.server = subprocess.Popen(
-            argv + ["--log-level", "error", "--unsafe-no-fsync"], cwd=self.folder,
-            stdout=subprocess.DEVNULL, stderr=open(os.path.join(self.folder, "server.log"), "w"))
+            argv + ["--log-level", "error", "--unsafe-no-fsync"], cwd=self.directory,
+            stdout=subprocess.DEVNULL, stderr=open(os.path.join(self.directory, "server.log"), "w"))
         url = argv[argv.index("--listen-client-urls") + 1]
         host, port = url.split("//")[1].split(":")
         for _ in range(200):
@@ -158,24 +154,24 @@ class Replay:
                 if self.server.poll() is not None:
                     break
                 time.sleep(0.05)
-        sys.exit("the server did not start: " + open(os.path.join(self.folder, "server.log")).read()[-2000:])
+        raise Failure("the server did not start: " + open(os.path.join(self.directory, "server.log")).read()[-2000:])
 
-    def here(self, text):
+    def with_actual_ports(self, text):
         return text.replace(":" + self.ports[0], ":" + self.ports[1])
 
     def substitute(self, text):
-        text = self.here(text)
+        text = self.with_actual_ports(text)
         return re.sub(r"\$\{(\w+)\}", lambda m: self.captures.get(m.group(1), m.group(0)), text)
 
     def start(self, argv, environment, stdin, out=subprocess.PIPE, error=subprocess.PIPE, tool="etcdctl"):
-        if self.level:
-            environment = {"ETCDCTL_API_LEVEL": self.level, "ETCDUTL_API_LEVEL": self.level, **environment}
+        if self.version:
+            environment = {"ETCDCTL_API_LEVEL": self.version, "ETCDUTL_API_LEVEL": self.version, **environment}
             # Covey's data directories have no such file; the tools take the directory itself.
             argv = [word.replace("/member/snap/db", "") for word in argv]
         return subprocess.Popen(
-            [os.path.join(os.path.dirname(self.program), tool)] + [self.substitute(word) for word in argv], cwd=self.folder,
-            env={"PATH": os.environ["PATH"], "HOME": self.folder, "ETCDCTL_API": "3", **environment},
-            stdin=stdin, stdout=out, stderr=error, preexec_fn=unblocked)
+            [os.path.join(os.path.dirname(self.binary), tool)] + [self.substitute(word) for word in argv], cwd=self.directory,
+            env={"PATH": os.environ["PATH"], "HOME": self.directory, "ETCDCTL_API": "3", **environment},
+            stdin=stdin, stdout=out, stderr=error)
 
     def run(self, record):
         environment = {name: self.substitute(value) for name, value in record.get("env", {}).items()}
@@ -196,7 +192,7 @@ class Replay:
         feed = self.substitute(record.get("stdin", "")).encode()
         wanted = len(self.recorded(record, "stdout"))
         watchers = self.watchers() + max(1, feed.count(b"watch "))
-        files = [open(os.path.join(self.folder, name), "w+b") for name in ("streaming.out", "streaming.err")]
+        files = [open(os.path.join(self.directory, name), "w+b") for name in ("streaming.out", "streaming.err")]
         process = self.start(
             record["argv"], environment, subprocess.PIPE if feed else subprocess.DEVNULL, files[0], files[1])
         if feed:
@@ -256,7 +252,7 @@ class Replay:
             mask = self.masks.get(name)
             if mask and mask["stream"] in ("any", stream):
                 text = re.sub(mask["regex"], "#" + name, text)
-            if self.level:
+            if self.version:
                 text = re.sub(LATER_MASKS.get(name, "(?!)"), "#" + name, text)
         if "hash" in names and stream == "stdout" and {"snapshot", "status"} <= set(record.get("argv", [])):
             # The hash is printed without leading zeros, which the recorded mask does not allow for.
@@ -298,12 +294,11 @@ class Replay:
         return found
 
     def all(self):
-        ours = self.arguments.etcd.endswith(" server") and not self.level
-        known = (SERVER_DEVIATIONS if ours else DEVIATIONS).get(os.path.basename(self.arguments.recordings), {})
-        only = {int(n) for n in self.arguments.only.split(",")} if self.arguments.only else None
+        ours = self.server_command.endswith(" server") and not self.version
+        known = (SERVER_DEVIATIONS if ours else DEVIATIONS).get(os.path.basename(self.recordings), {})
         run = bad = 0
         for record in self.records:
-            if record.get("tool", "etcdctl") != "etcdctl" and not self.level:
+            if record.get("tool", "etcdctl") != "etcdctl" and not self.version:
                 continue
             self.before(record["seq"])
             out, error, code = self.run(record)
@@ -314,8 +309,6 @@ class Replay:
                     self.captures[name] = match.group(1)
                     if name == "MEM4D":
                         self.captures["MEM4"] = format(int(match.group(1)), "x")
-            if only and record["seq"] not in only:
-                continue
             run += 1
             found = self.differences(record, out, error, code)
             seq = record["seq"]
@@ -329,18 +322,11 @@ class Replay:
                 print(f"--- {seq}: {record['argv']}")
                 for stream, want, have in found:
                     print(f"  {stream} wanted: {want!r}\n  {stream} got:    {have!r}")
-                if self.arguments.verbose:
-                    print(error.decode("utf-8", "replace"))
         print(f"{run} invocations, {bad} differ, {len(known)} known deviations")
         return bad
 
     def before(self, seq):
         """Reproduces what was done outside the recording before invocation `seq`."""
-
-    def end(self):
-        self.server.terminate()
-        self.server.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
 
 
 class ClusterReplay(Replay):
@@ -351,17 +337,18 @@ class ClusterReplay(Replay):
     def start_server(self):
         self.clients = {str(27790 + n): str(free_port()) for n in range(3)}
         self.members = []
+        until("no other replay uses the recorded peer ports", lambda: reserve("recorded ports"), 120, 0.5)
         initial = ",".join(f"m{n}=http://127.0.0.1:{27800 + n}" for n in range(3))
         for n in range(3):
             client = f"http://127.0.0.1:{self.clients[str(27790 + n)]}"
             self.members.append(subprocess.Popen(
-                self.server_program() + ["--name", f"m{n}", "--data-dir", f"m{n}.etcd",
+                self.server_argv() + ["--name", f"m{n}", "--data-dir", f"m{n}.etcd",
                  "--listen-client-urls", client, "--advertise-client-urls", client,
                  "--listen-peer-urls", f"http://127.0.0.1:{27800 + n}",
                  "--initial-advertise-peer-urls", f"http://127.0.0.1:{27800 + n}",
                  "--initial-cluster", initial, "--initial-cluster-token", "rec3", "--log-level", "error",
-                 "--unsafe-no-fsync"] + (["--quota-backend-bytes", "16777216"] if self.level else []),
-                cwd=self.folder, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
+                 "--unsafe-no-fsync"] + (["--quota-backend-bytes", "16777216"] if self.version else []),
+                cwd=self.directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
         every = "--endpoints=" + ",".join(f"127.0.0.1:{27790 + n}" for n in range(3))
         for _ in range(100):
             if self.tool([every, "put", "ready", "1"]).returncode == 0:
@@ -374,9 +361,9 @@ class ClusterReplay(Replay):
         leader = self.header.get("leader", "138901faa9c73b71")
         self.tool([every, "move-leader", leader])
         follower = next(member for member in self.ports_of if member != leader)
-        self.captures = {"FOLEP": self.here("127.0.0.1:" + self.ports_of[follower]), "FOLLOWER": follower}
+        self.captures = {"FOLEP": self.with_actual_ports("127.0.0.1:" + self.ports_of[follower]), "FOLLOWER": follower}
 
-    def here(self, text):
+    def with_actual_ports(self, text):
         for recorded, port in getattr(self, "clients", {}).items():
             text = text.replace(":" + recorded, ":" + port)
         return text
@@ -387,7 +374,7 @@ class ClusterReplay(Replay):
             text = text.replace(":" + port, ":" + recorded)
         if stream == "stderr":
             text = STDERR_NOISE.sub("", text)
-        if self.level and "alarm:" in text:
+        if self.version and "alarm:" in text:
             # From 3.7 on, the spacing in protobuf text output is randomized.
             text = re.sub(r'  alarm:', " alarm:", text)
             text = re.sub(r'alarm:NOSPACE (?=[],"])', "alarm:NOSPACE", text)
@@ -420,8 +407,8 @@ class ClusterReplay(Replay):
 
     def tool(self, argv, feed=None):
         return subprocess.run(
-            [self.program] + [self.here(word) for word in argv], input=feed, capture_output=True, timeout=60,
-            cwd=self.folder)
+            [self.binary] + [self.with_actual_ports(word) for word in argv], input=feed, capture_output=True, timeout=60,
+            cwd=self.directory)
 
     def before(self, seq):
         if seq == 23:
@@ -430,38 +417,34 @@ class ClusterReplay(Replay):
                 self.tool(["--endpoints=127.0.0.1:27790", "put", f"big{n}", "x"])
             for member in self.header.get("out_of_space", self.ports_of):
                 alarm = json.dumps({"action": "ACTIVATE", "memberID": str(int(member, 16)), "alarm": "NOSPACE"}).encode()
-                urllib.request.urlopen(self.here("http://127.0.0.1:27790/v3/maintenance/alarm"), alarm).read()
+                urllib.request.urlopen(self.with_actual_ports("http://127.0.0.1:27790/v3/maintenance/alarm"), alarm).read()
         if seq == 38:
             for member in self.members[1:]:
                 member.terminate()
                 member.wait()
 
-    def end(self):
-        for member in self.members:
-            if member.poll() is None:
-                member.kill()
-                member.wait()
-        shutil.rmtree(self.folder, ignore_errors=True)
+
+def replay(server_command, tool, recording):
+    kind = ClusterReplay if "cluster" in recording else Replay
+    session = kind(server_command, tool, os.path.join(ROOT, "Tests/Unit/Etcdctl/Data", recording + ".jsonl"))
+    session.start_server()
+    differences = session.all()
+    assert differences == 0, "%d invocations differ; see the output" % differences
 
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--etcd", required=True)
-    parser.add_argument("--ctl", required=True)
-    here = os.path.dirname(os.path.abspath(__file__))
-    parser.add_argument("--recordings", default=os.path.join(here, "..", "Unit", "Etcdctl", "Data", "single-node-3.5.1.jsonl"))
-    parser.add_argument("--only", default="")
-    parser.add_argument("--verbose", action="store_true")
-    arguments = parser.parse_args()
-    kind = ClusterReplay if "cluster" in os.path.basename(arguments.recordings) else Replay
-    replay = kind(arguments)
-    replay.start_server()
-    try:
-        bad = replay.all()
-    finally:
-        replay.end()
-    sys.exit(1 if bad else 0)
+@pytest.mark.parametrize("recording", ["single-node-3.5.1", "cluster3-3.5.1"])
+def test_coveys_etcdctl_against_etcd(env, etcd35, recording):
+    replay(etcd35 + "/etcd", env.covey, recording)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("recording", ["single-node-3.5.1", "cluster3-3.5.1"])
+def test_etcds_etcdctl_against_covey(env, etcd35, recording):
+    replay(env.server, etcd35 + "/etcdctl", recording)
+
+
+@pytest.mark.parametrize("recording", [
+    "single-node-3.6.14", "single-node-3.7.1",
+    pytest.param("cluster3-3.6.14", marks=pytest.mark.manual), pytest.param("cluster3-3.7.1", marks=pytest.mark.manual)])
+def test_later_compatibility_versions(env, recording):
+    version = recording.rsplit("-", 1)[1][:3]
+    replay(env.server + " --api-level " + version, env.covey, recording)

@@ -1,16 +1,17 @@
 """Compares how Covey and etcd 3.5.1 fail to start. For each command line it compares the exit status and the last log record (level,
 message and error), or the first line of output if the flags are invalid."""
 
-import argparse
-import concurrent.futures
 import json
 import os
 import socket
 import subprocess
-import sys
 import tempfile
 
-from peers import free_ports
+import pytest
+
+from harness.addresses import free_ports
+
+pytestmark = pytest.mark.background
 
 FILES = {
     "scheme.yml": "listen-client-urls: foo://x\n", "duration.yml": "backend-batch-interval: 10m\n",
@@ -28,10 +29,10 @@ def cases(taken):
     }
 
     def with_(*pairs, **env):
-        words = dict(usual)
-        words.update(zip(pairs[::2], pairs[1::2]))
+        args = dict(usual)
+        args.update(zip(pairs[::2], pairs[1::2]))
         flat = []
-        for name, value in words.items():
+        for name, value in args.items():
             flat += [name] if value is None else [name, value]
         return flat, env
 
@@ -101,15 +102,15 @@ def cases(taken):
     }
 
 
-def end_of(command, words, env):
+def startup_error(command, args, env):
     """Runs the server, and returns its exit status and final error."""
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("ETCD", "COVEY"))}
-    with tempfile.TemporaryDirectory(prefix="covey-refusals-") as folder:
+    with tempfile.TemporaryDirectory(prefix="covey-refusals-") as directory:
         for name, text in FILES.items():
-            with open(folder + "/" + name, "w") as file:
+            with open(directory + "/" + name, "w") as file:
                 file.write(text)
         process = subprocess.Popen(
-            command + words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=folder,
+            command + args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=directory,
             env=dict(clean, SWIFT_BACKTRACE="enable=no", **env))
         try:
             _, text = process.communicate(timeout=60)
@@ -133,33 +134,12 @@ def end_of(command, words, env):
     return process.returncode, fatal or records[-1:] or [first]
 
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--server", required=True)
-    parser.add_argument("--real", required=True, help="the folder of a release")
-    parser.add_argument("--protos")
-    parser.add_argument("--only")
-    options = parser.parse_args()
-    taken = socket.socket()
-    taken.bind(("127.0.0.1", 0))
-    taken.listen()
-    todo = cases(taken.getsockname()[1])
-    ports = [str(port) for port in free_ports(2 * len(todo))]
-
-    def compare(name):
-        words, env = todo[name]
-        at = 2 * list(todo).index(name)
-        words = [w.replace("PEER", ports[at]).replace("CLIENT", ports[at + 1]) for w in words]
-        here, there = end_of(options.server.split(" "), words, env), end_of([options.real + "/etcd"], words, env)
-        return None if here == there else "%s\n  real %s\n  here %s" % (name, there, here)
-
-    names = [n for n in todo if not options.only or options.only in n]
-    with concurrent.futures.ThreadPoolExecutor(3) as pool:
-        wrong = [w for w in pool.map(compare, names) if w]
-    if wrong:
-        sys.exit("\n".join(wrong))
-    print("%d refusals agree" % len(names))
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("case", cases(taken=0))
+def test_startup_error_matches_etcd(env, etcd35, case):
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        taken.listen()
+        args, variables = cases(taken.getsockname()[1])[case]
+        peer, client = free_ports(2)
+        args = [arg.replace("PEER", str(peer)).replace("CLIENT", str(client)) for arg in args]
+        assert startup_error(env.commands["covey"], args, variables) == startup_error([etcd35 + "/etcd"], args, variables)

@@ -12,40 +12,17 @@ import subprocess
 import threading
 
 import grpc
+import pytest
 
-from cluster import Failure, Writer, expect, scenario_main, until, words
+from harness import cleanup
+from harness.checks import Failure, expect
+from harness.cluster import Writer, error_text, until
+from harness.storage import puts, revision, run, single, util
+
+pytestmark = pytest.mark.background
 
 NO_SPACE = "RESOURCE_EXHAUSTED etcdserver: mvcc: database space exceeded"
-FLAGS = ["--max-txn-ops", "5000", "--heartbeat-interval", "20", "--election-timeout", "200"]
 FAILPOINT_EXIT = 86
-
-
-def single(stage, kind="covey", flags=(), start=True):
-    level = ["--api-level", "3.5"] if kind == "covey" else []
-    cluster = stage.unstarted(1, kind=kind, flags={"all": FLAGS + level + list(flags)})
-    return run(cluster[1]) if start else cluster[1]
-
-
-def run(node, failpoints=None):
-    """Starts a single member and waits until it serves."""
-    node.close()
-    node.start("new", [node], failpoints=failpoints)
-
-    def serves():
-        expect(node.running, "%s did not start: %s" % (node.kind, node.log()[-600:]))
-        return revision(node)
-    until("%s serves" % node.kind, serves)
-    return node
-
-
-def util(stage, *arguments, status=0):
-    done = subprocess.run([stage.programs.covey, "util", *arguments], capture_output=True, text=True)
-    expect(done.returncode == status, "util %s: exit %d: %s" % (" ".join(arguments), done.returncode, done.stderr[-600:]))
-    return done.stdout + done.stderr
-
-
-def revision(node):
-    return node.call("KV/Range", key=b"none").header.revision
 
 
 def state(node):
@@ -53,14 +30,6 @@ def state(node):
     count = node.call("KV/Range", key=b"\0", range_end=b"\0", count_only=True, seconds=60)
     leases = sorted(lease.ID for lease in node.call("Lease/LeaseLeases").leases)
     return count.header.revision, count.count, node.hash(), leases
-
-
-def puts(node, pairs, lease=0):
-    txn = node.type("KV/Txn")()
-    for key, value in pairs:
-        put = txn.success.add().request_put
-        put.key, put.value, put.lease = key, value, lease
-    return txn
 
 
 def deletes(node, keys):
@@ -75,7 +44,7 @@ def defragment(node):
 
 
 def save_snapshot(node, path):
-    request, response = node.cluster.programs.methods["/etcdserverpb.Maintenance/Snapshot"]
+    request, response = node.cluster.env.methods["/etcdserverpb.Maintenance/Snapshot"]
     call = node.open().unary_stream("/etcdserverpb.Maintenance/Snapshot", request.SerializeToString, response.FromString)
     with open(path, "wb") as file:
         for chunk in call(request(), timeout=120):
@@ -98,35 +67,35 @@ def copy_data(node, target):
         node.resume()
 
 
-def reopens(stage, what, fill, expected):
+def expect_reopens(scenario, what, fill, expected):
     """`fill` creates a data directory, which must pass verification before and after a member has run on it."""
-    node = single(stage, flags=["--force-new-cluster"], start=False)
+    node = single(scenario, flags=["--force-new-cluster"], start=False)
     fill(node.data)
-    util(stage, "verify", node.data)
+    util(scenario, "verify", node.data)
     found = state(run(node))
     expect(found == expected, "after %s: %s, expected %s" % (what, found, expected))
     expect(node.stop() in (0, -15), "after %s: the member stops cleanly" % what)
-    util(stage, "verify", node.data)
+    util(scenario, "verify", node.data)
     node.wipe()
 
 
-def restart_after_compaction(stage):
+def test_restart_after_compaction(scenario):
     """After this compaction, LMDB leaves the file shorter than its last page number implies. That is not truncation."""
-    node = single(stage)
+    node = single(scenario)
     for first in range(0, 2000, 100):
         node.call("KV/Txn", message=puts(node, [(b"k/%d" % i, b"v" * 500) for i in range(first, first + 100)]))
     node.call("KV/DeleteRange", key=b"k/", range_end=b"k0")
     node.call("KV/Compact", revision=revision(node), physical=True)
     node.put("marker", "1")
     expected = state(node)
-    reopens(stage, "compaction", lambda target: copy_data(node, target), expected)
+    expect_reopens(scenario, "compaction", lambda target: copy_data(node, target), expected)
     defragment(node)
     node.stop()
     expect(state(run(node)) == expected, "the data is the same after a restart")
     node.stop()
     data = os.path.join(node.data, "member", "store", "data.mdb")
     os.truncate(data, os.path.getsize(data) - 4096 * 2)
-    expect("truncated" in util(stage, "verify", node.data, status=1), "verify reports real truncation")
+    expect("truncated" in util(scenario, "verify", node.data, status=1), "verify reports real truncation")
     node.start()
     expect(node.ended() > 0 and "truncated" in node.log(), "a start reports real truncation")
 
@@ -134,9 +103,9 @@ def restart_after_compaction(stage):
 class Workload:
     """Sends the same large operations to Covey and etcd. Only Covey is killed: etcd 3.5.1 can itself lose entries in a crash."""
 
-    def __init__(self, stage):
-        self.stage, self.random = stage, stage.random
-        self.covey, self.etcd = single(stage, flags=["--snapshot-count", "20"]), single(stage, "etcd35")
+    def __init__(self, scenario):
+        self.scenario, self.random = scenario, scenario.random
+        self.covey, self.etcd = single(scenario, flags=["--snapshot-count", "20"]), single(scenario, "etcd35")
         self.leases, self.next_lease, self.kills = [], 1, 0
 
     def both(self, method, message=None, **fields):
@@ -227,46 +196,46 @@ class Workload:
         with contextlib.suppress(grpc.RpcError):
             defragment(self.covey)
         expect(self.covey.ended() == FAILPOINT_EXIT, "the member ends at the failpoint")
-        util(self.stage, "verify", self.covey.data)
+        util(self.scenario, "verify", self.covey.data)
         self.kill()
         files = os.listdir(os.path.join(self.covey.data, "member", "store"))
         expect(not [name for name in files if name.startswith("defrag")], "the unfinished copy is removed: %s" % files)
 
 
-def large_operations_with_kills(stage):
-    w = Workload(stage)
+def test_large_operations_with_kills(scenario):
+    w = Workload(scenario)
     w.both("Lease/LeaseGrant", ID=1 << 40, TTL=3600)
     w.leases.append(1 << 40)
     events = [w.compaction, w.defragmentation, w.clean_restart, w.kill_after_compaction, w.kill_during_change, w.kill_during_defragmentation]
-    plan = events * (stage.programs.seconds or 2)
-    stage.random.shuffle(plan)
+    plan = events * (scenario.options.rounds or 2)
+    scenario.random.shuffle(plan)
     for event in plan:
         w.both(*w.large_put())
-        for _ in range(stage.random.randint(1, 3)):
+        for _ in range(scenario.random.randint(1, 3)):
             w.both(*w.change())
         event()
         expected = w.compare(event.__name__)
         if event in (w.compaction, w.defragmentation):
-            reopens(stage, event.__name__, lambda target: copy_data(w.covey, target), expected)
+            expect_reopens(scenario, event.__name__, lambda target: copy_data(w.covey, target), expected)
     w.both("KV/Range", key=b"\0", range_end=b"\0")
     for node in (w.covey, w.etcd):
         file = save_snapshot(node, os.path.join(node.directory, "snapshot.db"))
-        reopens(stage, "a restore from " + node.kind, lambda target: util(
-            stage, "snapshot", "restore", file, "--data-dir", target, "--name", "n1", "--initial-cluster", "n1=http://localhost:2380"), expected)
+        expect_reopens(scenario, "a restore from " + node.kind, lambda target: util(
+            scenario, "snapshot", "restore", file, "--data-dir", target, "--name", "n1", "--initial-cluster", "n1=http://localhost:2380"), expected)
     w.etcd.stop()
-    reopens(stage, "an import", lambda target: util(stage, "import", w.etcd.data, "--data-dir", target), expected)
-    return "%d events, %d kills, revision %d, %d keys" % (len(plan), w.kills, *expected[:2])
+    expect_reopens(scenario, "an import", lambda target: util(scenario, "import", w.etcd.data, "--data-dir", target), expected)
+    print("%d events, %d kills, revision %d, %d keys" % (len(plan), w.kills, *expected[:2]))
 
 
-def snapshot_install_during_defragmentation(stage):
+def test_snapshot_install_during_defragmentation(scenario):
     """A snapshot is installed while sender and receiver defragment continuously and a client writes."""
-    c = stage.cluster(3, flags={"covey": ["--max-txn-ops", "5000", "--snapshot-count", "10", "--snapshot-catchup-entries", "5"]})
+    c = scenario.cluster(3, flags={"covey": ["--max-txn-ops", "5000", "--snapshot-count", "10", "--snapshot-catchup-entries", "5"]})
     leader = c.leader()
     follower = c.followers()[0]
     follower.stop()
     for group in range(40):
-        size = stage.random.choice([100, 500, 3000])
-        leader.call("KV/Txn", message=puts(leader, [(b"%d/%d" % (group % 8, i), stage.random.randbytes(size)) for i in range(100)]))
+        size = scenario.random.choice([100, 500, 3000])
+        leader.call("KV/Txn", message=puts(leader, [(b"%d/%d" % (group % 8, i), scenario.random.randbytes(size)) for i in range(100)]))
     leader.call("KV/Compact", revision=revision(leader), physical=True)
     stopped, errors, passes = threading.Event(), [], []
 
@@ -277,8 +246,9 @@ def snapshot_install_during_defragmentation(stage):
                 passes.append(node.name)
             except grpc.RpcError as error:
                 if error.code() is not grpc.StatusCode.UNAVAILABLE and "cancelled" not in error.details():
-                    errors.append(words(error))
+                    errors.append(error_text(error))
     threads = [threading.Thread(target=keep_defragmenting, args=(node,), daemon=True) for node in (leader, follower)]
+    cleanup.defer(stopped.set)
     writer = Writer(lambda: [leader])
     for thread in threads:
         thread.start()
@@ -294,12 +264,12 @@ def snapshot_install_during_defragmentation(stage):
     c.same(revisions=2)
     expected = state(follower)
     follower.stop()
-    reopens(stage, "a snapshot install", lambda target: shutil.copytree(follower.data, target), expected)
-    return "%d passes" % len(passes)
+    expect_reopens(scenario, "a snapshot install", lambda target: shutil.copytree(follower.data, target), expected)
+    print("%d passes" % len(passes))
 
 
-def recover_from_nospace(stage, kind, quota):
-    node = single(stage, kind, ["--quota-backend-bytes", str(quota)])
+def recover_from_nospace(scenario, kind, quota):
+    node = single(scenario, kind, ["--quota-backend-bytes", str(quota)])
     node.call("Lease/LeaseGrant", ID=1, TTL=3600)
     node.call("KV/Txn", message=puts(node, [(b"leased/%d" % i, b"v") for i in range(100)], lease=1))
     node.put("single", "v")
@@ -312,12 +282,12 @@ def recover_from_nospace(stage, kind, quota):
             until("the store has the batch", lambda: count * 230 < quota * 0.6 or node.status().dbSizeInUse >= count * 240)
         raise Failure("%s never runs out of space" % kind)
     except grpc.RpcError as error:
-        expect(words(error) == NO_SPACE, words(error))
+        expect(error_text(error) == NO_SPACE, error_text(error))
     alarms = until("the alarm is raised", lambda: node.call("Maintenance/Alarm").alarms)
     full = node.status().dbSize
     expect(node.call("KV/DeleteRange", key=b"single").deleted == 1, "a full store deletes")
     node.call("Lease/LeaseRevoke", ID=1)
-    keys = [b"k/%07d" % i for i in stage.random.sample(range(count), count // 2)]
+    keys = [b"k/%07d" % i for i in scenario.random.sample(range(count), count // 2)]
     if kind == "covey":
         for first in range(0, len(keys), 1000):
             node.call("KV/Txn", message=deletes(node, keys[first:first + 1000]), seconds=60)
@@ -339,19 +309,19 @@ def recover_from_nospace(stage, kind, quota):
     return node, full, size, count - len(keys)
 
 
-def way_out_of_nospace(stage):
-    quota = (stage.programs.quota or 2) << 20
-    node, full, online, keys = recover_from_nospace(stage, "covey", quota)
-    util(stage, "defrag", "--data-dir", node.data)
+def test_recovery_from_nospace(scenario):
+    quota = (scenario.options.quota or 2) << 20
+    node, full, online, keys = recover_from_nospace(scenario, "covey", quota)
+    util(scenario, "defrag", "--data-dir", node.data)
     offline = os.path.getsize(os.path.join(node.data, "member", "store", "data.mdb"))
     expect(online <= offline * 1.1, "online %d bytes, offline %d" % (online, offline))
-    _, _, reference, reference_keys = recover_from_nospace(stage, "etcd35", quota)
+    _, _, reference, reference_keys = recover_from_nospace(scenario, "etcd35", quota)
     expect(online / keys <= reference / reference_keys * 1.1, "%d bytes for %d keys, etcd %d for %d" % (online, keys, reference, reference_keys))
-    return "full %d, online %d, offline %d for %d keys; etcd %d for %d keys" % (full, online, offline, keys, reference, reference_keys)
+    print("full %d, online %d, offline %d for %d keys; etcd %d for %d keys" % (full, online, offline, keys, reference, reference_keys))
 
 
-def damaged_snapshot_is_not_restored(stage):
-    node = single(stage)
+def test_damaged_snapshot_is_not_restored(scenario):
+    node = single(scenario)
     at = node.put("a", "1").header.revision
     path = save_snapshot(node, os.path.join(node.directory, "snapshot.db"))
     with open(path, "rb") as file:
@@ -362,7 +332,7 @@ def damaged_snapshot_is_not_restored(stage):
     with open(path, "wb") as file:
         file.write(image + hashlib.sha256(image).digest())
     target = os.path.join(node.directory, "restored")
-    expect("not a revision" in util(stage, "snapshot", "restore", path, "--data-dir", target, status=1), "restore names the record")
+    expect("not a revision" in util(scenario, "snapshot", "restore", path, "--data-dir", target, status=1), "restore names the record")
     expect(not os.path.exists(target), "no directory is left")
 
 
@@ -398,20 +368,21 @@ def unrelated_start_error(node):
     expect("s a directory" in log and "is full" not in log, "the error is the real one: " + log[-600:])
 
 
-def inspect_leaves_the_copy_alone(stage):
+def test_inspect_leaves_the_copy_alone(scenario):
     """`util inspect` does not hold the directory's lock, so the copy may belong to a running defragmentation."""
-    node = single(stage)
+    node = single(scenario)
     copy = os.path.join(node.data, "member", "store", "defrag.mdb")
     open(copy, "w").close()
-    util(stage, "inspect", node.data)
+    util(scenario, "inspect", node.data)
     expect(os.path.exists(copy), "inspect removes nothing")
     node.kill()
     run(node)
     expect(not os.path.exists(copy), "the next start removes it")
 
 
-def defragmentation_on_a_full_disk(stage):
-    node = single(stage, start=False)
+@pytest.mark.requires("root")
+def test_defragmentation_on_a_full_disk(scenario):
+    node = single(scenario, start=False)
     with mounted(node, "-t", "tmpfs", "-o", "size=200m,mode=700"):
         run(node)
         for group in range(6):
@@ -425,7 +396,7 @@ def defragmentation_on_a_full_disk(stage):
             defragment(node)
             raise Failure("defragmentation succeeds without space")
         except grpc.RpcError as error:
-            expect("free disk space" in error.details(), words(error))
+            expect("free disk space" in error.details(), error_text(error))
         expect(state(node) == expected, "the data is unchanged")
         node.put("still", "serving")
         os.remove(filler)
@@ -436,7 +407,7 @@ def defragmentation_on_a_full_disk(stage):
             defragment(node)
             raise Failure("defragmentation succeeds although a write failed")
         except grpc.RpcError as error:
-            expect("No space left" in error.details(), words(error))
+            expect("No space left" in error.details(), error_text(error))
         expect(sorted(os.listdir(os.path.join(node.data, "member", "store"))) == ["data.mdb", "lock.mdb"], "the copy is removed")
         node.put("still", "serving")
         node.stop()
@@ -444,9 +415,10 @@ def defragmentation_on_a_full_disk(stage):
         unrelated_start_error(node)
 
 
-def file_system_without_fallocate(stage):
+@pytest.mark.requires("root")
+def test_file_system_without_fallocate(scenario):
     """ramfs has no fallocate, and reports a size of zero."""
-    node = single(stage, start=False)
+    node = single(scenario, start=False)
     with mounted(node, "-t", "ramfs", "-o", "mode=700"):
         run(node).put("a", "1")
         with open("/proc/%d/io" % node.process.pid) as file:
@@ -455,15 +427,4 @@ def file_system_without_fallocate(stage):
         defragment(node)
         node.stop()
         unrelated_start_error(node)
-    return "%d write calls" % writes
-
-
-if __name__ == "__main__":
-    scenarios = [
-        large_operations_with_kills, restart_after_compaction, snapshot_install_during_defragmentation, way_out_of_nospace,
-        damaged_snapshot_is_not_restored, inspect_leaves_the_copy_alone]
-    if os.geteuid() == 0:
-        scenarios += [defragmentation_on_a_full_disk, file_system_without_fallocate]
-    else:
-        print("skipped without root: defragmentation_on_a_full_disk, file_system_without_fallocate")
-    scenario_main(scenarios, jobs=2)
+    print("%d write calls" % writes)

@@ -8,7 +8,8 @@ import subprocess
 import threading
 import time
 
-from cluster import Failure, expect, until
+from harness.checks import Failure, expect
+from harness.cluster import until
 
 PROGRAMS = os.environ["KUBERNETES"]
 # The API server compacts what is older than this, at its second turn. Its watches hear often enough how far they are to go on at
@@ -86,7 +87,7 @@ class Watcher:
 
 class ControlPlane:
     def __init__(self, c):
-        self.c, self.certificates, self.host = c, c.certificates, c.place.host(100)
+        self.c, self.certificates, self.host = c, c.certificates, c.network.host(100)
         self.certificates.issue("apiserver", self.host)
         self.certificates.issue("admin", subject="/O=system:masters/CN=admin")
         self.folder, self.processes = os.path.join(c.directory, "control-plane"), {}
@@ -98,7 +99,7 @@ class ControlPlane:
                 "apiVersion": "v1", "kind": "Config", "current-context": "it",
                 "contexts": [{"name": "it", "context": {"cluster": "it", "user": "admin"}}],
                 "clusters": [{"name": "it", "cluster": {
-                    "server": "https://%s:6443" % self.host, "certificate-authority": self.certificates.authority}}],
+                    "server": "https://%s:6443" % self.host, "certificate-authority": self.certificates.ca_file}}],
                 "users": [{"name": "admin", "user": {
                     "client-certificate": self.certificates.path("admin.pem"), "client-key": self.certificates.path("admin.key")}}]}, file)
 
@@ -115,17 +116,17 @@ class ControlPlane:
         path, key = self.certificates.path, self.certificates.path("apiserver.key")
         self.run(
             "kube-apiserver", "--etcd-servers=" + ",".join(node.client_url for node in self.c),
-            "--etcd-cafile=" + self.certificates.authority, "--etcd-certfile=" + path("client.pem"), "--etcd-keyfile=" + path("client.key"),
+            "--etcd-cafile=" + self.certificates.ca_file, "--etcd-certfile=" + path("client.pem"), "--etcd-keyfile=" + path("client.key"),
             "--etcd-compaction-interval=" + COMPACTION, "--event-ttl=" + EVENTS_LIVE, "--secure-port=6443",
             "--advertise-address=" + os.environ["NODE_ADDRESS"],
             "--tls-cert-file=" + path("apiserver.pem"), "--tls-private-key-file=" + key,
-            "--client-ca-file=" + self.certificates.authority, "--authorization-mode=RBAC",
+            "--client-ca-file=" + self.certificates.ca_file, "--authorization-mode=RBAC",
             "--service-cluster-ip-range=10.96.0.0/16", "--service-account-issuer=https://scenario",
             "--service-account-key-file=" + path("apiserver.pem"), "--service-account-signing-key-file=" + key)
         until("the API server is ready", lambda: self.lives() and self.api.ask("GET", "/readyz")[0] == 200, 60, 0.1)
         self.run(
             "kube-controller-manager", "--kubeconfig=" + self.configuration, "--service-account-private-key-file=" + key,
-            "--root-ca-file=" + self.certificates.authority)
+            "--root-ca-file=" + self.certificates.ca_file)
         self.run("kube-scheduler", "--kubeconfig=" + self.configuration)
         return self
 

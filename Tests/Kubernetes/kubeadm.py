@@ -4,8 +4,10 @@ import json
 import os
 import subprocess
 
-from cluster import expect, until
-from image import ROOT, Container, Image, built
+from harness import ROOT
+from harness.checks import expect
+from harness.cluster import until
+from harness.container import Container, Image, build_image
 
 PROGRAMS = os.environ["KUBERNETES"]
 PKI = "/etc/kubernetes/pki"
@@ -37,11 +39,11 @@ def release():
     return kubeadm("version", "--output=short").strip()
 
 
-def external(stage):
+def external(scenario):
     """kubeadm takes what `covey kubeadm` prints, and the cluster."""
-    folder = stage.unstarted(0).directory
+    folder = scenario.unstarted(0).directory
     inventory, state, files = ROOT + "/Inventory/local.yaml", folder + "/state", folder + "/kubeadm-etcd"
-    covey = stage.programs.covey
+    covey = scenario.env.covey
     with open(folder + "/up", "wb") as log:
         up = subprocess.Popen([covey, "up", inventory, "--state-dir", state], stdout=log, stderr=log)
     try:
@@ -73,9 +75,9 @@ class Pod:
     """The one that kubeadm writes for a node, with the certificates it makes. What runs in it is our image, or the real program on the
     same files."""
 
-    def __init__(self, stage):
-        folder = stage.folder = stage.unstarted(0).directory
-        image = Image(os.path.join(built(stage, "image")[0], "oci"))
+    def __init__(self, scenario):
+        folder = scenario.unstarted(0).directory
+        image = Image(os.path.join(build_image(scenario, "image")[0], "oci"))
         tag = next(tag for tag in image.tags if "covey" in tag)
         self.container, self.process, self.is_real = Container(image, tag, folder + "/root"), None, False
         local = """apiVersion: kubeadm.k8s.io/v1beta4
@@ -131,12 +133,12 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: %s}}
             self.process.terminate()
             self.process.wait(30)
         else:
-            self.container.end(self.process)
+            self.container.stop(self.process)
 
 
-def static_pod(stage):
+def static_pod(scenario):
     """With etcd 3.6 at hand its data is taken over and given back, as docs/kubernetes.md says."""
-    pod, real = Pod(stage), stage.programs.commands.get("etcd36")
+    pod, real = Pod(scenario), scenario.env.commands.get("etcd36")
     try:
         if not real:
             pod.start()

@@ -24,14 +24,15 @@ import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.join(HERE, "../..")
-sys.path.insert(0, os.path.join(HERE, "../Integration"))
+sys.path.insert(0, os.path.join(HERE, "../Support"))
 sys.dont_write_bytecode = True
 # Of the modules beside this one, some run these programs themselves.
 os.environ.setdefault("KUBERNETES", "/nonexistent")
 
 import nodes  # noqa: E402
 import packing  # noqa: E402
-from cluster import expect, until  # noqa: E402
+from harness.checks import expect  # noqa: E402
+from harness.cluster import until  # noqa: E402
 from controlplane import API  # noqa: E402
 from users import Users  # noqa: E402
 

@@ -10,7 +10,8 @@ import shutil
 import subprocess
 import threading
 
-from cluster import expect, until
+from harness.checks import expect
+from harness.cluster import until
 from controlplane import PROGRAMS
 from kubeadm import kubeadm, node_configuration, run
 
@@ -105,8 +106,8 @@ def seen():
     return int(json.loads(kubectl("get", "--raw", "/api/v1/namespaces/default/configmaps"))["metadata"]["resourceVersion"])
 
 
-def stacked_restored(stage):
-    folder, covey = stage.unstarted(0).directory, stage.programs.covey
+def stacked_restored(scenario):
+    folder, covey = scenario.unstarted(0).directory, scenario.env.covey
     path = node(folder, """apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd: {local: {imageRepository: localhost/covey, imageTag: 3.7.0-covey0.1.0, dataDir: %s/data}}
@@ -139,9 +140,9 @@ etcd: {local: {imageRepository: localhost/covey, imageTag: 3.7.0-covey0.1.0, dat
         run(["umount", FOLDER])
 
 
-def restored_by_agents(stage):
+def restored_by_agents(scenario):
     """The cluster is external, and one of its hosts has an API server."""
-    folder, covey = stage.unstarted(0).directory, stage.programs.covey
+    folder, covey = scenario.unstarted(0).directory, scenario.env.covey
     hosts, inventory, state = ("n1", "n2", "n3"), folder + "/cluster.yaml", folder + "/state"
     with open(inventory, "w") as file:
         file.write("metadata: {name: main}\nspec:\n  supervisor: processes\n  storage: {maxFsyncP99: 1s}\n  hosts:\n" + "".join(

@@ -6,19 +6,24 @@ that etcd alone.
 
 import concurrent.futures
 import os
-import sys
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "BlackBox"))
-from cluster import expect, scenario_main, until  # noqa: E402
-from takeover import becomes  # noqa: E402
-from controlplane import PROGRESS, ControlPlane, Watcher  # noqa: E402
-from kubeadm import external, release, static_pod  # noqa: E402
-from restore import restored_by_agents, stacked_restored  # noqa: E402
-from users import SECRETS, Users, secret  # noqa: E402
+import pytest
+
+from controlplane import PROGRESS, ControlPlane, Watcher
+from harness.checks import expect
+from harness.cluster import until
+from harness.migration import convert_to
+from kubeadm import external, release, static_pod
+from restore import restored_by_agents, stacked_restored
+from users import SECRETS, Users, secret
 
 OBJECTS = int(os.environ.get("OBJECTS", "1000"))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def print_release():
+    print("Kubernetes", release())
 
 
 def used(c):
@@ -102,9 +107,9 @@ def faults(plane):
     return users.end()
 
 
-def control_plane(stage, size=3, kind=None, more=faults):
+def control_plane(scenario, size=3, kind=None, more=faults):
     """The whole of it, on members of any kind; `more` is what happens to them at the end."""
-    c = stage.cluster(size, kind=kind, tls=True, flags={"all": ["--watch-progress-notify-interval=" + PROGRESS]})
+    c = scenario.cluster(size, kind=kind, tls=True, flags={"all": ["--watch-progress-notify-interval=" + PROGRESS]})
     plane = ControlPlane(c)
     try:
         plane.start()
@@ -122,28 +127,39 @@ def control_plane(stage, size=3, kind=None, more=faults):
     return "; ".join(filter(None, said))
 
 
-def one_member(stage):
-    return control_plane(stage, 1, more=lambda plane: None)
+def test_one_member(scenario):
+    print(control_plane(scenario, 1, more=lambda plane: None))
 
 
-def three_members(stage):
-    return control_plane(stage)
+def test_three_members(scenario):
+    print(control_plane(scenario))
 
 
-def moved_in_and_out(stage):
+@pytest.mark.requires("etcd36")
+def test_conversion_from_and_to_etcd(scenario):
     """Members of etcd 3.6 become ours on their own data, one by one, and etcd's again, under the API server."""
     def walk(plane):
         users = Users(plane.api)
         for kind in ("covey", "etcd36"):
             for node in plane.c:
                 users.go_on()
-                becomes(node, kind)
+                convert_to(node, kind)
         users.go_on()
         return users.end()
-    return control_plane(stage, kind="etcd36", more=walk)
+    print(control_plane(scenario, kind="etcd36", more=walk))
 
 
-if __name__ == "__main__":
-    print("Kubernetes", release())
-    has_etcd = any(word.startswith("--etcd36") for word in sys.argv)
-    scenario_main([external, static_pod, one_member, three_members, stacked_restored, restored_by_agents] + [moved_in_and_out] * has_etcd)
+def test_external(scenario):
+    print(external(scenario))
+
+
+def test_static_pod(scenario):
+    print(static_pod(scenario))
+
+
+def test_stacked_restored(scenario):
+    print(stacked_restored(scenario))
+
+
+def test_restored_by_agents(scenario):
+    print(restored_by_agents(scenario))

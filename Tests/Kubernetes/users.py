@@ -4,7 +4,8 @@ import collections
 import threading
 import time
 
-from cluster import expect, until
+from harness.checks import expect
+from harness.cluster import until
 
 # Of a kind that no controller makes any of.
 SECRETS = "/api/v1/namespaces/work/secrets"

@@ -1,5 +1,5 @@
 // covey-fuzz: sends the members of a running cluster anything that a client, a script or an attacker might send, as fast as one thread can.
-// Tests/Fuzz/cluster.py starts the cluster and covey-fuzz, and verifies the cluster's consistency afterwards.
+// Tests/Fuzz/test_cluster_fuzzing.py starts the cluster and covey-fuzz, and verifies the cluster's consistency afterwards.
 //
 //     covey-fuzz --seed 1 --seconds 10 --members 127.0.0.1:2379,... [--peers 127.0.0.1:2380,...] [--cluster ID --ids ID,...]
 //                [--token T]...  [--calls N]  [--without /Method,...]

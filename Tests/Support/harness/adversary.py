@@ -10,41 +10,42 @@ attack's own expectations, the harness checks what other clients would notice:
 `--compare-etcd` repeats each attack on etcd 3.5.1 and prints its results. `--endpoint` attacks a server that is already running.
 """
 
-import argparse
-import concurrent.futures
-import glob
-import importlib
 import os
 import random
 import socket
-import struct
-import sys
 import threading
 import time
 import types
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.insert(0, os.path.join(HERE, "..", "BlackBox"))
-import grpc  # noqa: E402
-from cluster import (  # noqa: E402
-    CLIENT_PORT, PEER_PORT, Cluster, Failure, Node, Programs, expect, unblocked, until, words)
+import grpc
+import pytest
 
-__all__ = ["attack", "expect", "until", "words", "grpc", "Failure", "HTTP2", "CLIENT_PORT", "PEER_PORT"]
-ATTACKS = []
+from harness.checks import Failure, expect
+from harness.cluster import CLIENT_PORT, Node, error_text
+from harness.http2 import HTTP2
 
 
 def attack(size=1, flags=(), memory_max=100, tls=False, refusals=(), descriptors=None, alone=False):
     """Turns a function of a `Victim` into a test. `size` and `flags` configure the cluster, and `descriptors` is the members' file
     descriptor limit. `refusals` lists errors that the bystander may get. `alone` marks a timing-sensitive attack as `serial`."""
-    def register(function):
-        ATTACKS.append(types.SimpleNamespace(
-            name=function.__name__, run=function, about=(function.__doc__ or "").strip().split("\n")[0], size=size,
-            flags=list(flags), memory_max=memory_max, tls=tls, refusals=refusals, descriptors=descriptors, alone=alone))
-        return function
-    return register
+    settings = types.SimpleNamespace(
+        size=size, flags=list(flags), memory_max=memory_max, tls=tls, refusals=refusals, descriptors=descriptors)
+
+    def decorate(function):
+        def test(scenario):
+            if scenario.options.endpoint and (size != 1 or flags or tls or descriptors):
+                pytest.skip("needs a server with settings of its own, so it cannot use --endpoint")
+            try:
+                print("\n    covey: " + run_attack(function, settings, "covey", scenario))
+            finally:
+                if scenario.options.compare_etcd:
+                    print("    etcd:  " + describe_attack_on_etcd(function, settings, scenario))
+        test.__name__, test.__doc__ = function.__name__, function.__doc__
+        return pytest.mark.serial(test) if alone else test
+    return decorate
 
 
-class Witness:
+class Bystander:
     """A well-behaved client that sends one small put after another on one connection."""
 
     def __init__(self, put, refusals):
@@ -60,8 +61,8 @@ class Witness:
                 self.put(b"witness", b"%d" % self.count, seconds=60)
                 self.count += 1
             except grpc.RpcError as error:
-                if not any(text in words(error) for text in self.refusals):
-                    self.refused.append(words(error))
+                if not any(text in error_text(error) for text in self.refusals):
+                    self.refused.append(error_text(error))
             self.slowest = max(self.slowest, time.monotonic() - began)
             time.sleep(0.005)
 
@@ -93,7 +94,7 @@ class Victim:
     def peak(self):
         return self.status("VmHWM") / 1024
 
-    def forget_peak(self):
+    def reset_peak(self):
         if self.pid:
             try:
                 with open("/proc/%d/clear_refs" % self.pid, "w") as file:
@@ -101,7 +102,7 @@ class Victim:
             except OSError:
                 pass  # The process belongs to another user. Its lifetime peak is then an upper bound for the attack's.
 
-    def processor(self):
+    def cpu_time(self):
         """Returns the CPU time used so far, in seconds."""
         if not self.pid:
             return 0
@@ -119,87 +120,11 @@ class Victim:
         return HTTP2(self.socket(), **settings)
 
 
-class HTTP2:
-    """A raw HTTP/2 client for frames that no library would send. It has no flow control, Huffman coding or dynamic table."""
-    DATA, HEADERS, PRIORITY, RESET, SETTINGS, PING, GOAWAY, WINDOW, CONTINUATION = 0, 1, 2, 3, 4, 6, 7, 8, 9
-    END_STREAM, ACK, END_HEADERS = 1, 1, 4
-
-    def __init__(self, connection, settings=None):
-        self.socket, self.next = connection, 1
-        self.buffer = b""
-        self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + self.frame(
-            self.SETTINGS, 0, 0, b"".join(struct.pack(">HI", k, v) for k, v in (settings or {}).items())))
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.socket.close()
-
-    @staticmethod
-    def frame(kind, flags, stream, payload=b""):
-        return struct.pack(">I", len(payload))[1:] + bytes([kind, flags]) + struct.pack(">I", stream) + payload
-
-    def send(self, kind, flags, stream, payload=b""):
-        self.socket.sendall(self.frame(kind, flags, stream, payload))
-
-    @staticmethod
-    def integer(value, prefix, first=0):
-        limit = (1 << prefix) - 1
-        if value < limit:
-            return bytes([first | value])
-        out, value = bytearray([first | limit]), value - limit
-        while value >= 128:
-            out.append(value % 128 + 128)
-            value //= 128
-        return bytes(out + bytes([value]))
-
-    @classmethod
-    def field(cls, name, value, first=0):
-        """Encodes a literal header field with a new name. With `first` = 0x40 it is added to the dynamic table."""
-        name, value = (x if isinstance(x, bytes) else x.encode() for x in (name, value))
-        return bytes([first]) + cls.integer(len(name), 7) + name + cls.integer(len(value), 7) + value
-
-    @classmethod
-    def head(cls, method, more=()):
-        """Encodes the headers of a gRPC call."""
-        return b"".join(cls.field(*pair) for pair in [
-            (":method", "POST"), (":scheme", "http"), (":path", method), (":authority", "covey"),
-            ("content-type", "application/grpc"), ("te", "trailers"), *more])
-
-    def open(self, method, more=(), flags=END_HEADERS):
-        """Starts a call and returns its stream ID."""
-        stream, self.next = self.next, self.next + 2
-        self.send(self.HEADERS, flags, stream, self.head(method, more))
-        return stream
-
-    @staticmethod
-    def message(body):
-        return b"\0" + struct.pack(">I", len(body)) + body
-
-    def read(self):
-        """Returns the next frame as (kind, flags, stream, payload), or None if the server has closed the connection."""
-        while True:
-            if len(self.buffer) >= 9:
-                length = int.from_bytes(self.buffer[:3], "big")
-                if len(self.buffer) >= 9 + length:
-                    head, payload = self.buffer[:9], self.buffer[9:9 + length]
-                    self.buffer = self.buffer[9 + length:]
-                    return head[3], head[4], int.from_bytes(head[5:], "big") & 0x7fffffff, payload
-            try:
-                more = self.socket.recv(65536)
-            except ConnectionError:
-                return None
-            if not more:
-                return None
-            self.buffer += more
-
-
-class Elsewhere(Node):
+class ExternalServer(Node):
     """A server that the test did not start."""
 
-    def __init__(self, programs, endpoint):
-        self.cluster = types.SimpleNamespace(programs=programs)
+    def __init__(self, env, endpoint):
+        self.cluster = types.SimpleNamespace(env=env)
         self.name, self.certificates, self.channel, self.lock = endpoint, None, None, threading.Lock()
         self.host, port = endpoint.split("//")[-1].rsplit(":", 1)
         self.port = int(port)
@@ -213,88 +138,46 @@ class Elsewhere(Node):
         return super().http(path, port or self.port)
 
 
-def suffer(one, kind, programs, arguments):
-    """One attack on one kind of server: what was measured, or what did not hold."""
-    cluster = None
-    if arguments.endpoint:
-        node, pid = Elsewhere(programs, arguments.endpoint), arguments.pid
+def run_attack(function, settings, kind, scenario):
+    """Attacks one kind of server, and returns the measurements."""
+    cluster, options = None, scenario.options
+    if options.endpoint:
+        node, pid = ExternalServer(scenario.env, options.endpoint), options.pid
     else:
-        cluster = Cluster(programs, arguments.seed, one.size, kind, flags={"all": one.flags}, tls=one.tls)
-        if one.descriptors:
-            cluster.place.enter = lambda _: ["prlimit", "--nofile=%d" % one.descriptors]
+        cluster = scenario.unstarted(settings.size, kind, flags={"all": settings.flags}, tls=settings.tls)
+        if settings.descriptors:
+            cluster.network.command_prefix = lambda _: ["prlimit", "--nofile=%d" % settings.descriptors]
         cluster.start()
         node, pid = cluster[1], cluster[1].process.pid
         node.port = CLIENT_PORT
-    victim = Victim(node, cluster, pid, arguments.seed)
+    victim = Victim(node, cluster, pid, scenario.seed)
     try:
         victim.put(b"before", b"1", seconds=30)
-        victim.forget_peak()
-        memory, processor = victim.memory(), victim.processor()
-        witness = Witness(node.put, one.refusals)
+        victim.reset_peak()
+        memory, cpu_time = victim.memory(), victim.cpu_time()
+        bystander = Bystander(node.put, settings.refusals)
         try:
-            said = one.run(victim) or ""
+            summary = function(victim)
         finally:
-            witness.stop()
-        grown, spent = victim.peak() - memory, victim.processor() - processor
-        if cluster:
-            for each in cluster:
-                expect(each.running, "%s still runs" % each.name)
+            bystander.stop()
+        grown, spent = victim.peak() - memory, victim.cpu_time() - cpu_time
+        for member in cluster or []:
+            expect(member.running, "%s still runs" % member.name)
         victim.put(b"after", b"1", seconds=30)
-        expect(not witness.refused, "nobody else is refused; one was: %s (%d times)" % (
-            witness.refused[:1], len(witness.refused)))
-        figures = "%+.0f MB, %.1f s of processor time, others' slowest put %.0f ms of %d" % (
-            grown, spent, 1000 * witness.slowest, witness.count)
+        expect(not bystander.refused, "%d puts of the bystander were rejected: %s" % (len(bystander.refused), bystander.refused[:1]))
+        figures = "%+.0f MB, %.1f s of CPU time, slowest of the bystander's %d puts %.0f ms" % (
+            grown, spent, bystander.count, 1000 * bystander.slowest)
         if kind == "covey":
-            expect(not pid or grown <= one.memory_max, "at most %d MB more: %s" % (one.memory_max, figures))
-        return True, figures + ("; " + said if said else "")
-    except (Failure, grpc.RpcError, OSError) as error:
-        text = words(error) if isinstance(error, grpc.RpcError) else str(error)
-        return False, text + ("\n" + cluster.logs(15) if cluster and kind == "covey" else "")
+            expect(not pid or grown <= settings.memory_max, "at most %d MB more: %s" % (settings.memory_max, figures))
+        return figures + ("; " + summary if summary else "")
     finally:
         if cluster:
-            cluster.end()
+            cluster.close()
 
 
-def main():
-    root = os.path.join(HERE, "..", "..")
-    parser = argparse.ArgumentParser(prog="Tests/Adversary/run", description=__doc__.split("\n")[0])
-    parser.add_argument("--covey", default=os.path.join(root, ".build/release/covey") + " server", help="the server's command")
-    parser.add_argument("--beside", metavar="FOLDER", help="with a real etcd of 3.5, which suffers the same")
-    parser.add_argument("--endpoint", metavar="HOST:PORT", help="a server that runs already, without TLS; it is written to")
-    parser.add_argument("--pid", type=int, default=0, help="of that server, for figures")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    parser.add_argument("--jobs", type=int, default=2)
-    parser.add_argument("--list", action="store_true", help="what there is")
-    parser.add_argument("words", nargs="*", help="attacks with all of these in their name")
-    arguments = parser.parse_args()
-    for path in sorted(glob.glob(os.path.join(HERE, "attacks_*.py"))):
-        importlib.import_module(os.path.basename(path)[:-3])
-    chosen = [a for a in ATTACKS if all(word in a.name for word in arguments.words)]
-    if arguments.list:
-        return print("\n".join("%-36s %s" % (a.name, a.about) for a in chosen))
-    if arguments.endpoint:
-        chosen = [a for a in chosen if a.size == 1 and not a.flags and not a.tls and not a.descriptors]
-    unblocked()
-    programs = Programs(types.SimpleNamespace(
-        covey=arguments.covey, etcd35=os.path.abspath(arguments.beside or ""), etcd34="", subject="covey", seconds=0, members=None, tls=None,
-        quota=None, protos=os.path.join(root, "Sources/Base/Protobuf/Protos")))
-    print("seed %d" % arguments.seed, flush=True)
-    failed = []
-
-    def both(one):
-        held, text = suffer(one, "covey", programs, arguments)
-        lines = ["%s %s: %s\n    covey: %s" % ("passed" if held else "FAILED", one.name, one.about, text)]
-        if arguments.beside:
-            held35, text = suffer(one, "etcd35", programs, arguments)
-            lines.append("    etcd:  %s%s" % ("" if held35 else "does not hold: ", text))
-        if not held:
-            failed.append(one.name)
-        print("\n".join(lines), flush=True)
-
-    with concurrent.futures.ThreadPoolExecutor(1 if arguments.endpoint else arguments.jobs) as pool:
-        list(pool.map(both, [a for a in chosen if not a.alone]))
-    for one in chosen:
-        if one.alone:
-            both(one)
-    print("%d passed, %d failed%s" % (len(chosen) - len(failed), len(failed), ": " + " ".join(failed) if failed else ""))
-    sys.exit(1 if failed or not chosen else 0)
+def describe_attack_on_etcd(function, settings, scenario):
+    """etcd's result is only reported: it may fail where Covey must not."""
+    try:
+        return run_attack(function, settings, "etcd35", scenario)
+    except (Failure, grpc.RpcError, OSError) as error:
+        return "fails: %s" % (error_text(error) if isinstance(error, grpc.RpcError) else error)

@@ -10,16 +10,16 @@ import grpc
 class Certificates:
     """A CA in a directory. Each member uses one certificate as server and as client, on both ports."""
 
-    def __init__(self, folder):
-        self.folder = folder
-        os.makedirs(folder)
-        self.authority = self.path("authority.pem")
+    def __init__(self, directory):
+        self.directory = directory
+        os.makedirs(directory)
+        self.ca_file = self.path("ca.pem")
         self.openssl(
-            "req", "-x509", *self.new_key("authority"), "-out", self.authority, "-days", "3", "-subj", "/CN=authority of a scenario")
+            "req", "-x509", *self.new_key("ca"), "-out", self.ca_file, "-days", "3", "-subj", "/CN=test CA")
         self.issue("client")
 
     def path(self, name):
-        return os.path.join(self.folder, name)
+        return os.path.join(self.directory, name)
 
     def issue(self, name, address=None, subject=None):
         """Writes `name`.pem and `name`.key. A certificate for `address` also covers 127.0.0.1, the source address of peer connections."""
@@ -28,26 +28,26 @@ class Certificates:
             file.write(extensions)
         self.openssl("req", "-new", *self.new_key(name), "-out", self.path(name + ".csr"), "-subj", subject or "/CN=" + name)
         self.openssl(
-            "x509", "-req", "-in", self.path(name + ".csr"), "-CA", self.authority, "-CAkey", self.path("authority.key"),
+            "x509", "-req", "-in", self.path(name + ".csr"), "-CA", self.ca_file, "-CAkey", self.path("ca.key"),
             "-CAcreateserial", "-days", "3", "-extfile", self.path(name + ".ext"), "-out", self.path(name + ".pem"))
 
     def new_key(self, name):
         return ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", self.path(name + ".key")]
 
-    def openssl(self, *words):
-        done = subprocess.run(["openssl", *words], capture_output=True, text=True)
+    def openssl(self, *args):
+        done = subprocess.run(["openssl", *args], capture_output=True, text=True)
         if done.returncode != 0:
-            raise OSError("openssl %s: %s" % (words[0], done.stderr))
+            raise OSError("openssl %s: %s" % (args[0], done.stderr))
 
     def flags(self, name):
         """Returns the server flags that enable TLS and require client certificates from this CA on both ports."""
         pair = [self.path(name + ".pem"), self.path(name + ".key")]
-        return [word for prefix, asks in (("", "--client-cert-auth"), ("peer-", "--peer-client-cert-auth")) for word in (
+        return [word for prefix, required in (("", "--client-cert-auth"), ("peer-", "--peer-client-cert-auth")) for word in (
             "--%scert-file" % prefix, pair[0], "--%skey-file" % prefix, pair[1],
-            "--%strusted-ca-file" % prefix, self.authority, asks)]
+            "--%strusted-ca-file" % prefix, self.ca_file, required)]
 
     def context(self, name="client"):
-        context = ssl.create_default_context(cafile=self.authority)
+        context = ssl.create_default_context(cafile=self.ca_file)
         context.load_cert_chain(self.path(name + ".pem"), self.path(name + ".key"))
         return context
 
@@ -56,5 +56,5 @@ class Certificates:
             with open(path, "rb") as file:
                 return file.read()
         return grpc.secure_channel(
-            target, grpc.ssl_channel_credentials(read(self.authority), read(self.path(name + ".key")), read(self.path(name + ".pem"))),
+            target, grpc.ssl_channel_credentials(read(self.ca_file), read(self.path(name + ".key")), read(self.path(name + ".pem"))),
             options=options)

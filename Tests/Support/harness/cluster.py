@@ -5,32 +5,24 @@ its URLs across restarts and cannot collide with another test. Calls are raw gRP
 do not sleep for a guessed time: `until` polls a condition and names it if it times out.
 """
 
-import argparse
 import collections
-import concurrent.futures
 import http.client
-import json
 import os
 import random
-import re
 import shlex
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import threading
 import time
-import traceback
 
-# Forked children run a member's program at once; handlers of grpc in them only do harm.
-os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
-os.environ.setdefault("GRPC_VERBOSITY", "NONE")
-import grpc  # noqa: E402
+import grpc
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-from certificates import Certificates  # noqa: E402
-from peers import compile_protos  # noqa: E402
+from harness import cleanup
+from harness.addresses import free_subnet
+from harness.certificates import Certificates
+from harness.checks import Failure, Violation, expect
 
 CLIENT_PORT, PEER_PORT = 34379, 34380
 # Every member gets its own channel with a short reconnect backoff; the default backoff grows to two minutes.
@@ -41,25 +33,24 @@ CHANNEL = [
 ]
 
 
-class Failure(Exception):
-    """An expectation of a test was not met."""
-
-
-class Violation(Failure):
-    """A safety property was violated: a history is not linearizable, or members hold different data."""
-
-
 class Tally:
     """Counts the operations and faults of a test. The summary at the end of a run adds them up."""
 
     def __init__(self):
         self.operations, self.faults, self.violations, self.gaps = 0, collections.Counter(), 0, []
 
+    def as_json(self):
+        return {**vars(self), "faults": dict(self.faults)}
+
     def add(self, other):
-        self.operations += other.operations
-        self.faults.update(other.faults)
-        self.violations += other.violations
-        self.gaps += other.gaps
+        """Adds a tally in the form of `as_json`."""
+        self.operations += other["operations"]
+        self.faults.update(other["faults"])
+        self.violations += other["violations"]
+        self.gaps += other["gaps"]
+
+    def count_error(self, error):
+        self.violations += isinstance(error, Violation)
 
     def gap_line(self):
         """Describes how long writes were unavailable after the leader was lost."""
@@ -72,18 +63,13 @@ class Tally:
             self.operations, sum(self.faults.values()), self.violations, self.gap_line())
 
 
-def expect(condition, what):
-    if not condition:
-        raise Failure(what)
-
-
 # Multiplies timeouts, so that tests pass on a loaded machine. It only costs time when a test fails.
-PATIENCE = 4
+TIMEOUT_FACTOR = 4
 
 
 def until(what, condition, seconds=30, every=0.02):
     """Polls until `condition` returns a true value, and returns that value. RPC and connection errors count as false."""
-    seconds *= PATIENCE
+    seconds *= TIMEOUT_FACTOR
     deadline, last = time.monotonic() + seconds, None
     while time.monotonic() < deadline:
         try:
@@ -92,53 +78,24 @@ def until(what, condition, seconds=30, every=0.02):
                 return value
             last = value
         except (grpc.RpcError, OSError, http.client.HTTPException) as error:
-            last = words(error) if isinstance(error, grpc.RpcError) else repr(error)
+            last = error_text(error) if isinstance(error, grpc.RpcError) else repr(error)
         time.sleep(every)
     raise Failure("not within %d s: %s (last: %s)" % (seconds, what, last))
 
 
-def words(error):
+def error_text(error):
     """Returns the status code and message of a failed call, such as `UNAVAILABLE etcdserver: no leader`."""
     return "%s %s" % (error.code().name, error.details())
-
-
-def unblocked():
-    """A test runner may have blocked or ignored signals, which members inherit. (Not SIGPIPE: who writes to a connection that the
-    other end has closed is to hear of it, and members get it back by themselves.)"""
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_SETMASK, [])
-
-
-class Programs:
-    """Where the kinds of members come from: `covey`, `etcd35`, `etcd34`, and `etcd36` and `etcd37` where their paths are given."""
-
-    def __init__(self, arguments):
-        self.commands = {
-            "covey": shlex.split(arguments.covey), "etcd35": [os.path.join(arguments.etcd35, "etcd")],
-            "etcd34": [arguments.etcd34]}
-        for kind in ("etcd36", "etcd37"):
-            if getattr(arguments, kind, None):
-                self.commands[kind] = [getattr(arguments, kind)]
-        self.covey = self.commands["covey"][0]
-        self.tools35 = arguments.etcd35
-        self.subject = arguments.subject
-        self.seconds = arguments.seconds
-        self.members, self.tls, self.quota = arguments.members, arguments.tls, arguments.quota
-        self.out = tempfile.mkdtemp(prefix="covey-protos-")
-        self.methods = compile_protos(arguments.protos, self.out)
-
-    def flags(self, kind):
-        return {"etcd34": ["--logger", "zap", "--log-outputs", "stderr", "--pre-vote"]}.get(kind, [])
 
 
 class Node:
     """One member: its process, data directory and log, and a client for it."""
 
     def __init__(self, cluster, number, kind):
+        cluster.env.require(kind)
         self.cluster, self.number, self.kind = cluster, number, kind
         self.name = "n%d" % number
-        self.host = cluster.place.host(number)
+        self.host = cluster.network.host(number)
         self.certificates = cluster.certificates
         scheme = "https" if self.certificates else "http"
         self.client_url = "%s://%s:%d" % (scheme, self.host, CLIENT_PORT)
@@ -160,13 +117,13 @@ class Node:
         if initial is not None:
             self.flags = flags
             self.initial = ",".join("%s=%s" % (n.name, n.peer_url) for n in initial)
-        argv = self.cluster.place.enter(self.number) + self.cluster.programs.commands[self.kind] + [
+        argv = self.cluster.network.command_prefix(self.number) + self.cluster.env.commands[self.kind] + [
             "--name", self.name, "--data-dir", self.data,
             "--listen-client-urls", self.client_url, "--advertise-client-urls", self.client_url,
             "--listen-peer-urls", self.peer_url, "--initial-advertise-peer-urls", self.peer_url,
             "--initial-cluster", self.initial, "--initial-cluster-state", state,
             "--initial-cluster-token", "scenario"]
-        argv += self.cluster.programs.flags(self.kind) + self.cluster.flags(self.kind) + list(flags)
+        argv += self.cluster.env.flags(self.kind) + self.cluster.flags(self.kind) + list(flags)
         argv += self.cluster.extra.get((self.kind, self.number), [])
         argv += self.certificates.flags(self.name) if self.certificates else []
         with open(self.log_path, "ab") as log:
@@ -219,7 +176,7 @@ class Node:
     def wipe(self):
         shutil.rmtree(self.data, ignore_errors=True)
 
-    def become(self, kind):
+    def switch_to(self, kind):
         """Wipes the data and switches to another kind of server at the same address."""
         self.wipe()
         self.kind = kind
@@ -242,44 +199,44 @@ class Node:
     def call(self, method, seconds=10, metadata=(), **fields):
         """Returns the response or raises grpc.RpcError. Example: `call("KV/Put", key=b"a", value=b"b")`."""
         method = method if method.startswith("/") else "/etcdserverpb." + method
-        request, answer = self.cluster.programs.methods[method]
+        request, response = self.cluster.env.methods[method]
         message = fields.pop("message", None) or request(**fields)
         call = self.open().unary_unary(
-            method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
+            method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
         return call(message, timeout=seconds, metadata=metadata)
 
     def stream(self, method, requests, metadata=(), seconds=None):
         method = "/etcdserverpb." + method
-        request, answer = self.cluster.programs.methods[method]
+        request, response = self.cluster.env.methods[method]
         call = self.open().stream_stream(
-            method, request_serializer=request.SerializeToString, response_deserializer=answer.FromString)
+            method, request_serializer=request.SerializeToString, response_deserializer=response.FromString)
         return call(requests, metadata=metadata, timeout=seconds)
 
     def type(self, method):
-        return self.cluster.programs.methods["/etcdserverpb." + method][0]
+        return self.cluster.env.methods["/etcdserverpb." + method][0]
 
     def put(self, key, value, **more):
         return self.call("KV/Put", key=as_bytes(key), value=as_bytes(value), **more)
 
     def get(self, key, serializable=False, **more):
-        answer = self.call("KV/Range", key=as_bytes(key), serializable=serializable, **more)
-        return answer.kvs[0].value if answer.kvs else None
+        response = self.call("KV/Range", key=as_bytes(key), serializable=serializable, **more)
+        return response.kvs[0].value if response.kvs else None
 
     def refused(self, wanted, method, **fields):
         """Expects the call to fail with exactly the status code and message in `wanted` (a string, or a list of alternatives)."""
         wanted = [wanted] if isinstance(wanted, str) else wanted
         try:
-            until("%s takes a connection" % self.name, self.takes_calls)
+            until("%s takes a connection" % self.name, self.responds)
             self.call(method, **fields)
         except grpc.RpcError as error:
-            expect(words(error) in wanted, "%s on %s: %s, wanted %s" % (method, self.name, words(error), wanted))
-            return words(error)
+            expect(error_text(error) in wanted, "%s on %s: %s, wanted %s" % (method, self.name, error_text(error), wanted))
+            return error_text(error)
         raise Failure("%s on %s succeeded, wanted %s" % (method, self.name, wanted))
 
     def status(self):
         return self.call("Maintenance/Status", seconds=3)
 
-    def takes_calls(self):
+    def responds(self):
         """Returns a true value if the member responds to RPCs, even with an error."""
         try:
             return self.status()
@@ -292,8 +249,8 @@ class Node:
             else http.client.HTTPConnection(self.host, port, timeout=8))
         try:
             connection.request("GET", path, body)
-            answer = connection.getresponse()
-            return answer.status, answer.read().decode()
+            response = connection.getresponse()
+            return response.status, response.read().decode()
         finally:
             connection.close()
 
@@ -308,8 +265,8 @@ class Node:
         return self.status().header.member_id
 
     def hash(self, revision=0):
-        answer = self.call("Maintenance/HashKV", revision=revision)
-        return answer.hash, answer.compact_revision
+        response = self.call("Maintenance/HashKV", revision=revision)
+        return response.hash, response.compact_revision
 
     def close(self):
         with self.lock:
@@ -322,14 +279,12 @@ class Loopback:
     """The default network of a cluster: every member has its own address on the loopback device."""
 
     def __init__(self):
-        # Addresses must differ between runs at the same time, seeds need not.
-        source = random.SystemRandom()
-        self.net = (source.randrange(16, 250), source.randrange(1, 250))
+        self.subnet = free_subnet()
 
     def host(self, number):
-        return "127.%d.%d.%d" % (*self.net, number)
+        return "%s.%d" % (self.subnet, number)
 
-    def enter(self, number):
+    def command_prefix(self, number):
         """Returns the prefix for a member's command line that runs it in this network."""
         return []
 
@@ -337,14 +292,15 @@ class Loopback:
 class Cluster:
     """The members of a test, by number: `cluster[1]` is n1. `flags` maps a kind, "all" or (kind, number) to extra server flags."""
 
-    def __init__(self, programs, seed, size=3, kind=None, flags=None, place=None, tls=False, below=None):
-        self.programs, self.random = programs, random.Random(seed)
-        self.place = place or Loopback()
+    def __init__(self, env, seed, size=3, kind=None, flags=None, network=None, tls=False, below=None):
+        self.env, self.random = env, random.Random(seed)
+        self.network = network or Loopback()
         self.directory = tempfile.mkdtemp(prefix="covey-cluster-", dir=below)
         self.certificates = Certificates(os.path.join(self.directory, "certificates")) if tls else None
         self.extra = flags or {}
         self.nodes = {}
-        kinds = kind if isinstance(kind, (list, tuple)) else [kind or programs.subject] * size
+        cleanup.defer(self.close)
+        kinds = kind if isinstance(kind, (list, tuple)) else [kind or env.subject] * size
         for number, each in enumerate(kinds, 1):
             self.nodes[number] = Node(self, number, each)
 
@@ -383,9 +339,9 @@ class Cluster:
                     continue
                 if status.leader:
                     seen.setdefault((status.raftTerm, status.leader), []).append((node, status))
-            for (_, leader), those in sorted(seen.items(), key=lambda item: item[0], reverse=True):
-                if len(those) * 2 > len([s for s in self.running]):
-                    for node, status in those:
+            for (_, leader), followers in sorted(seen.items(), key=lambda item: item[0], reverse=True):
+                if len(followers) * 2 > len([s for s in self.running]):
+                    for node, status in followers:
                         if status.header.member_id == leader:
                             return node
             return None
@@ -413,17 +369,17 @@ class Cluster:
 
     def add(self, number, kind=None, learner=False, via=None, start=True, flags=()):
         """Calls MemberAdd until the cluster accepts it, then starts the new member."""
-        node = Node(self, number, kind or self.programs.subject)
+        node = Node(self, number, kind or self.env.subject)
         via = via or self.running[0]
 
-        def ask():
+        def attempt():
             try:
                 return via.call("Cluster/MemberAdd", peerURLs=[node.peer_url], isLearner=learner).member.ID
             except grpc.RpcError as error:
-                if "unhealthy cluster" in words(error):
+                if "unhealthy cluster" in error_text(error):
                     return None
-                raise Failure("MemberAdd: " + words(error)) from None
-        node.member = until("n%d may be added" % number, ask, 30, 0.2)
+                raise Failure("MemberAdd: " + error_text(error)) from None
+        node.member = until("n%d may be added" % number, attempt, 30, 0.2)
         by_url = {n.peer_url: n for n in self}
         members = via.call("Cluster/MemberList").members
         self.nodes[number] = node
@@ -435,26 +391,26 @@ class Cluster:
         return node
 
     def promote(self, node, via=None):
-        def ask():
+        def attempt():
             node.rejoin()
             try:
                 (via or self.leader()).call("Cluster/MemberPromote", ID=node.member)
                 return True
             except grpc.RpcError as error:
-                if "in sync with leader" in words(error) or error.code() == grpc.StatusCode.UNAVAILABLE:
+                if "in sync with leader" in error_text(error) or error.code() == grpc.StatusCode.UNAVAILABLE:
                     return False
-                raise Failure("MemberPromote: " + words(error)) from None
-        until("%s can be promoted" % node.name, ask, 40, 0.1)
+                raise Failure("MemberPromote: " + error_text(error)) from None
+        until("%s can be promoted" % node.name, attempt, 40, 0.1)
         until("%s is healthy" % node.name, lambda: node.http("/health")[0] == 200, 40)
 
     def same(self, revisions=0, seconds=40):
         """Expects equal HashKV on all running members, at the latest revision and at `revisions` random older ones."""
         nodes = self.running
 
-        def level():
-            answers = [n.call("KV/Range", key=b"none", seconds=5) for n in nodes]
-            return len({a.header.revision for a in answers}) == 1 and answers[0]
-        revision = until("all members are at the same revision", level, seconds).header.revision
+        def same_revision():
+            responses = [n.call("KV/Range", key=b"none", seconds=5) for n in nodes]
+            return len({a.header.revision for a in responses}) == 1 and responses[0]
+        revision = until("all members are at the same revision", same_revision, seconds).header.revision
         compacted = until(
             "all members compacted alike",
             lambda: len({n.hash()[1] for n in nodes}) == 1 and nodes[0].hash(), seconds)[1]
@@ -472,22 +428,15 @@ class Cluster:
         node.close()
         del self.nodes[node.number]
 
-    def logs(self, lines=40):
-        text = []
-        for node in sorted(os.listdir(self.directory)) if os.path.isdir(self.directory) else []:
-            path = os.path.join(self.directory, node, "log")
-            if os.path.exists(path):
-                with open(path, "rb") as file:
-                    tail = file.read().decode(errors="replace").split("\n")[-lines:]
-                text.append("---- %s\n%s" % (path, "\n".join(line[:600] for line in tail)))
-        return "\n".join(text)
-
-    def end(self, keep=False):
+    def close(self):
+        """Kills all members, and leaves their data and logs."""
         for node in self:
             node.close()
             node.kill()
-        if not keep:
-            shutil.rmtree(self.directory, ignore_errors=True)
+
+    def destroy(self):
+        self.close()
+        shutil.rmtree(self.directory, ignore_errors=True)
 
 
 def as_bytes(value):
@@ -502,15 +451,16 @@ class Watch:
         self.events, self.problem, self.stopped = [], None, False
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
+        cleanup.defer(self.stop)
 
     def run(self):
-        turn = 0
+        attempt = 0
         while not self.stopped:
             nodes = [n for n in self.nodes() if n.running and not n.paused]
             if nodes:
-                turn += 1
+                attempt += 1
                 try:
-                    self.follow(nodes[turn % len(nodes)])
+                    self.follow(nodes[attempt % len(nodes)])
                 except grpc.RpcError:
                     pass
             time.sleep(0.02)
@@ -526,16 +476,16 @@ class Watch:
             hold.wait()
         self.call = node.stream("Watch/Watch", requests(), metadata=(("hasleader", "true"),))
         try:
-            for answer in self.call:
-                if answer.canceled:
+            for response in self.call:
+                if response.canceled:
                     return
-                for event in answer.events:
+                for event in response.events:
                     revision = event.kv.mod_revision
                     if revision < self.next:
                         self.problem = "event of revision %d after the one of %d" % (revision, self.next - 1)
                     self.events.append((revision, event.type, event.kv.key, event.kv.value))
-                if answer.events:
-                    self.next = answer.events[-1].kv.mod_revision + 1
+                if response.events:
+                    self.next = response.events[-1].kv.mod_revision + 1
         finally:
             hold.set()
             self.call.cancel()
@@ -557,6 +507,7 @@ class Writer:
         self.stopped = False
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
+        cleanup.defer(self.stop)
 
     def run(self):
         while not self.stopped:
@@ -567,12 +518,12 @@ class Writer:
             self.count += 1
             node, number = nodes[self.count % len(nodes)], self.count
             try:
-                answer = node.put(self.key + b"%d" % (number % 50), b"%d" % number, seconds=self.seconds)
-                self.acknowledged[number] = answer.header.revision
+                response = node.put(self.key + b"%d" % (number % 50), b"%d" % number, seconds=self.seconds)
+                self.acknowledged[number] = response.header.revision
                 now = time.monotonic()
                 self.longest, self.last = max(self.longest, now - self.last), now
             except grpc.RpcError as error:
-                self.failed.append((number, node.name, words(error)))
+                self.failed.append((number, node.name, error_text(error)))
             except ValueError:  # The channel was closed because the member is being replaced.
                 pass
             time.sleep(self.pause)
@@ -585,81 +536,26 @@ class Writer:
         self.thread.join(20)
 
 
-def scenario_main(scenarios, jobs=1):
-    """Runs the scenarios named on the command line, or all; each is `function(stage)` that returns a line to print."""
-    parser = argparse.ArgumentParser()
-    root = os.path.join(HERE, "..", "..")
-    parser.add_argument("--covey", default=os.path.join(root, ".build/release/covey") + " server")
-    parser.add_argument("--etcd35", default=os.path.join(root, ".deps/etcd-3.5.1"))
-    parser.add_argument("--etcd34", default="/usr/bin/etcd")
-    parser.add_argument("--etcd36", metavar="PROGRAM", help="etcd 3.6; scenarios that need it are left out without")
-    parser.add_argument("--etcd37", metavar="PROGRAM")
-    parser.add_argument("--protos", default=os.path.join(root, "Sources/Base/Protobuf/Protos"))
-    parser.add_argument("--subject", default="covey", help="kind of member under test; etcd35 checks the scenario itself")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 31))
-    parser.add_argument("--seconds", type=int, default=0, help="how long scenarios of load and faults run")
-    parser.add_argument("--members", type=int, choices=(3, 5), help="of clusters under faults; else now three, now five")
-    parser.add_argument("--tls", type="yes".__eq__, metavar="yes|no", help="of clusters under faults; else now and then")
-    parser.add_argument("--quota", type=int, metavar="MEGABYTES", help="that faults exceed now and then; 0: none")
-    parser.add_argument("--tally", help="file to which a line for the sum of long runs is added")
-    parser.add_argument("--jobs", type=int, default=jobs)
-    parser.add_argument("--keep", action="store_true", help="leave data and logs")
-    parser.add_argument("only", nargs="*")
-    arguments = parser.parse_args()
-    unblocked()
-    programs = Programs(arguments)
-    chosen = [s for s in scenarios if not arguments.only or s.__name__ in arguments.only]
-    print("seed %d" % arguments.seed, flush=True)
-    failed, tally = [], Tally()
+class Scenario:
+    """The `scenario` fixture: creates the clusters of one test, and holds its seed, duration and tally."""
 
-    def run(scenario):
-        made, began = [], time.monotonic()
+    def __init__(self, env, options, directory):
+        self.env, self.options, self.directory = env, options, directory
+        self.seed, self.random = options.seed, random.Random(options.seed)
+        # None selects the test's own default.
+        self.seconds = options.seconds
+        self.tally = Tally()
+        self.other_directories = []
 
-        def new(*values, **options):
-            cluster = Cluster(programs, arguments.seed, *values, **options)
-            made.append(cluster)
-            return cluster
+    def unstarted(self, *args, below=None, **options):
+        """Creates a cluster without starting it. `below` puts its data on another file system than the test's directory."""
+        if below:
+            below = tempfile.mkdtemp(prefix="covey-test-", dir=below)
+            self.other_directories.append(below)
+            if not self.options.keep_data:
+                cleanup.defer(shutil.rmtree, below, ignore_errors=True)
+        return Cluster(self.env, self.seed, *args, below=below, **options)
 
-        stage, said, keep = Stage(programs, arguments.seed, new), "", arguments.keep
-        try:
-            said = scenario(stage) or ""
-            verdict = "passed"
-        except Exception as error:  # noqa: BLE001: whatever it was, say it with the logs
-            verdict, keep = "FAILED", arguments.keep
-            stage.tally.violations += isinstance(error, Violation)
-            trace = "" if isinstance(error, Failure) and not arguments.keep else traceback.format_exc()
-            line = traceback.extract_tb(error.__traceback__)
-            where = next((f.lineno for f in reversed(line) if f.name == scenario.__name__), 0)
-            said = "line %d: %s\n%s%s" % (where, error, trace, "\n".join(c.logs() for c in made))
-            failed.append("%s, line %d: %s" % (scenario.__name__, where, str(error)[:1500]))
-        finally:
-            for cluster in made:
-                cluster.end(keep)
-            tally.add(stage.tally)
-        print("%s %s (%.0f s) %s" % (verdict, scenario.__name__, time.monotonic() - began, said), flush=True)
-
-    with concurrent.futures.ThreadPoolExecutor(arguments.jobs) as pool:
-        for done in [pool.submit(run, s) for s in chosen]:
-            done.result()
-    shutil.rmtree(programs.out, ignore_errors=True)
-    if tally.operations:
-        print("in all: %s" % tally, flush=True)
-    if arguments.tally:
-        with open(arguments.tally, "a") as file:
-            file.write(json.dumps(vars(tally)) + "\n")
-    print("%d passed, %d failed%s" % (
-        len(chosen) - len(failed), len(failed), ": " + "; ".join(failed) if failed else ""), flush=True)
-    # Threads of abandoned calls must not hold the process.
-    sys.stdout.flush()
-    os._exit(1 if failed or not chosen else 0)
-
-
-class Stage:
-    """What a scenario gets: a maker of clusters that are cleaned up whatever happens, and the seed."""
-
-    def __init__(self, programs, seed, unstarted):
-        self.programs, self.seed, self.unstarted, self.tally = programs, seed, unstarted, Tally()
-        self.random = random.Random(seed)
-
-    def cluster(self, *values, **options):
-        return self.unstarted(*values, **options).start()
+    def cluster(self, *args, **options):
+        """Starts a cluster and waits until it is healthy. The arguments are those of `Cluster`."""
+        return self.unstarted(*args, **options).start()

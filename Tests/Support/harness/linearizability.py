@@ -30,19 +30,19 @@ def check(operations, initial=None):
     # A read without a response constrains nothing.
     operations = [o for o in operations if not (o[1] is None and o[2] == "read")]
     seen = {o[4] for o in operations if o[2] == "read"} | {o[3][0] for o in operations if o[2] == "swap" and (o[4] or o[1] is None)}
-    traceless = [o for o in operations if o[1] is None and (o[3] if o[2] == "write" else o[3][1]) not in seen]
-    kept = [o for o in operations if o not in traceless] if traceless else operations
-    traceless.sort(key=lambda o: o[0])
+    unobserved = [o for o in operations if o[1] is None and (o[3] if o[2] == "write" else o[3][1]) not in seen]
+    kept = [o for o in operations if o not in unobserved] if unobserved else operations
+    unobserved.sort(key=lambda o: o[0])
     while True:
         problem = search(kept, initial)
         if problem is None:
             return None
         *stuck, moment = problem
-        before = [o for o in traceless if o[0] <= moment]
+        before = [o for o in unobserved if o[0] <= moment]
         if not before:
             return tuple(stuck)
         for operation in before[-2:]:
-            traceless.remove(operation)
+            unobserved.remove(operation)
             kept = kept + [operation]
 
 
@@ -58,9 +58,9 @@ def search(operations, initial):
     count = len(moments)
     following, previous = list(range(1, count + 2)) + [None], [None] + list(range(0, count + 1))
     return_of = {}
-    for place, (_, is_return, index) in enumerate(moments, 1):
+    for position_in_list, (_, is_return, index) in enumerate(moments, 1):
         if is_return:
-            return_of[index] = place
+            return_of[index] = position_in_list
 
     def unlink(node):
         following[previous[node]], previous[following[node]] = following[node], previous[node]
@@ -77,9 +77,9 @@ def search(operations, initial):
         if not is_return:
             index = moments[at - 1][2]
             _, finish, kind, argument, result = operations[index]
-            fits, after = step(value, kind, argument, result, finish is not None)
+            is_possible, after = step(value, kind, argument, result, finish is not None)
             position = (done | 1 << index, after)
-            if fits and position not in tried:
+            if is_possible and position not in tried:
                 tried.add(position)
                 taken.append((at, value))
                 value, done = after, position[0]
@@ -108,37 +108,3 @@ def search(operations, initial):
         relink(at)
         at = following[at]
     return None
-
-
-def _self_test():
-    """The checker accepts linearizable histories and rejects all others."""
-    ok = [
-        [(0, 1, "write", 1, None), (2, 3, "read", None, 1)],
-        [(0, 5, "write", 1, None), (1, 2, "read", None, None), (3, 4, "read", None, 1)],
-        [(0, None, "write", 1, None), (5, 6, "read", None, None), (7, 8, "read", None, 1)],
-        [(0, 1, "write", 1, None), (2, None, "swap", (1, 2), None), (9, 10, "read", None, 1)],
-        [(0, 1, "write", 1, None), (2, 6, "swap", (1, 2), True), (3, 5, "swap", (1, 3), False), (7, 8, "read", None, 2)],
-        [(0, None, "write", 1, None), (1, None, "write", 2, None), (5, 6, "read", None, 2), (7, 8, "read", None, 1)],
-        # A write with an unknown outcome, observed only through the swap that it made fail.
-        [(0, 1, "write", 1, None), (2, None, "write", 2, None), (3, 4, "swap", (1, 3), False), (5, 6, "write", 4, None)],
-        # Many writes with an unknown outcome that were never observed.
-        [(n, None, "write", 100 + n, None) for n in range(60)]
-        + [(n + 0.1, n + 0.9, "write", n, None) for n in range(60)] + [(60, 61, "read", None, 59)],
-    ]
-    bad = [
-        [(0, 1, "write", 1, None), (2, 3, "read", None, None)],
-        [(0, 5, "write", 1, None), (1, 2, "read", None, 1), (3, 4, "read", None, None)],
-        [(0, 1, "write", 1, None), (2, 3, "swap", (1, 2), True), (4, 5, "read", None, 1)],
-        [(0, 1, "write", 1, None), (2, 6, "swap", (1, 2), True), (3, 5, "swap", (1, 3), True)],
-        [(0, None, "write", 1, None), (5, 6, "read", None, 1), (7, 8, "read", None, None)],
-        [(3, None, "write", 1, None), (0, 2, "read", None, 1)],
-        [(0, 1, "write", 1, None), (5, None, "write", 2, None), (3, 4, "swap", (1, 3), False), (6, 7, "write", 4, None)],
-        [(0, 1, "write", 1, None), (2, None, "write", 2, None), (3, 4, "swap", (1, 3), False), (5, 6, "read", None, 3)],
-    ]
-    for history in ok:
-        assert check(history) is None, history
-    for history in bad:
-        assert check(history) is not None, history
-
-
-_self_test()

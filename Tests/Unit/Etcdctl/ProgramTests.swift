@@ -66,48 +66,6 @@ private enum Built {
         #expect(run.output.contains("conflicting environment variable is shadowed by corresponding command-line flag"))
     }
 
-    @Test(
-        .enabled(if: RealTools.required(RealTools.etcd35) && RealTools.required(RealTools.python)),
-        arguments: ["single-node-3.5.1.jsonl", "cluster3-3.5.1.jsonl"])
-    func `matches etcdctl on every recorded invocation`(recordings: String) throws {
-        let run = Subprocess.run(
-            try #require(RealTools.python),
-            [
-                "\(RealTools.root)/Tests/Integration/replay_tools.py", "--etcd", "\(RealTools.etcd35 ?? "")/etcd", "--ctl", RealTools.covey,
-                "--recordings", "\(Recorded.folder)/Data/\(recordings)",
-            ])
-        #expect(run.status == 0, "\(run.output)")
-    }
-
-    @Test(
-        .enabled(if: RealTools.required(RealTools.etcd35) && RealTools.required(RealTools.python)),
-        arguments: ["single-node-3.5.1.jsonl", "cluster3-3.5.1.jsonl"])
-    func `the real etcdctl prints the same against Covey as against etcd`(recordings: String) throws {
-        let run = Subprocess.run(
-            try #require(RealTools.python),
-            [
-                "\(RealTools.root)/Tests/Integration/replay_tools.py", "--etcd", "\(RealTools.covey) server",
-                "--ctl", "\(RealTools.etcd35 ?? "")/etcdctl", "--recordings", "\(Recorded.folder)/Data/\(recordings)",
-            ])
-        #expect(run.status == 0, "\(run.output)")
-    }
-
-    /// No binaries of these releases can be installed, so the recordings are replayed against Covey's server, which they test too. The
-    /// multi-member recordings are replayed by hand.
-    @Test(
-        .enabled(if: RealTools.required(RealTools.python)),
-        arguments: ["single-node-3.6.14.jsonl", "single-node-3.7.1.jsonl"])
-    func `matches later etcdctl releases with --api-level`(recordings: String) throws {
-        let level = recordings.split(separator: "-").last!.prefix(3)
-        let run = Subprocess.run(
-            try #require(RealTools.python),
-            [
-                "\(RealTools.root)/Tests/Integration/replay_tools.py", "--etcd", "\(RealTools.covey) server --api-level \(level)",
-                "--ctl", RealTools.covey, "--recordings", "\(Recorded.folder)/Data/\(recordings)",
-            ])
-        #expect(run.status == 0, "\(run.output)")
-    }
-
     @Test func `emulates the member's release unless --api-level is set`() async {
         let folder = temporaryFolder("level")
         #expect(symlink(RealTools.covey, folder + "/etcd") == 0)

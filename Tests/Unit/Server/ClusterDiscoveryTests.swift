@@ -1,4 +1,4 @@
-// Chooses the members from a discovery registry. Tests/Integration/discovery.py tests discovery as a whole.
+// Chooses the members from a discovery registry. Tests/Integration/test_discovery.py tests discovery as a whole.
 
 import Primitives
 import Testing
