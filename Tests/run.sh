@@ -1,127 +1,207 @@
 #!/usr/bin/env bash
-# Runs every test; quick checks come first. `make test` calls this. A build failure ends the run, but a failing part does not keep
-# the others from running. With THOROUGH=true, as in CI, the long tests run as well.
+# `make test`: runs all tests, the quick ones first. A build failure ends the run; any other failing part does not. What this machine
+# cannot run (without root, for example) is skipped and listed at the end. With CI=true a skip is a failure. THOROUGH=true adds the
+# long tests.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# A test that waits for another program holds one of the few threads that tests share, and one that measures memory sees
-# its neighbours': those run by themselves. (`make check` asks which they are.)
-apart='^(ClientTests|ClusterTests|EtcdctlTests|OperationsTests|RaftTransportTests)\.|BlackBoxTests'
-if [ "${1:-}" = --apart ]; then
-    printf '%s\n' "$apart"
+# Swift tests that start other processes. They run one at a time, because a test that waits for a process blocks one of the few threads
+# that tests share, and a test that measures memory would see that of its neighbors. `make check` leaves them out.
+external='^(ClientTests|EtcdctlTests|OperationsTests|RaftTransportTests)\.'
+if [ "${1:-}" = --external-filter ]; then
+    printf '%s\n' "$external"
     exit
 fi
-export SWIFT_BACKTRACE=enable=no
-# Whole programs are tested as they ship.
+export SWIFT_BACKTRACE=enable=no NO_COLOR=1
+# Integration tests use the release binary.
 export TEST_PROGRAM=$PWD/.build/release/covey
 
-failed=()
-began=$SECONDS
-said=$(mktemp -d)
-memory= beside= simulator=
+# The exit status of a part that cannot run on this machine.
+readonly CANNOT_RUN=77
+# The name and result (ok, skipped or FAILED) of each part. The output of part N is in $logs/N.
+names=() results=()
+logs=$(mktemp -d)
+memory=
 clean_up() {
-    [ -z "$beside$simulator" ] || kill $beside $simulator || true
-    rm -rf "$said" ${memory:+"$memory"}
+    local job
+    # Jobs of `in_background` are process groups.
+    for job in $(jobs -p); do kill -- "-$job" 2>/dev/null || kill "$job" 2>/dev/null || true; done
+    rm -rf "$logs" ${memory:+"$memory"}
 }
 trap clean_up EXIT
 
 thorough() { [ "${THOROUGH:-}" = true ]; }
 
-# part NAME COMMAND...: says how long it took and whether it failed. What it says is kept too; not through a pipe that is
-# waited for, which a program left behind would hold open.
+# in_background LOG COMMAND...: starts the command in its own process group, so that it can be stopped with all its children.
+in_background() {
+    set -m
+    "${@:2}" >"$1" 2>&1 </dev/null &
+    set +m
+}
+
+# Prints the lines of a log in which Swift Testing, pytest or the drills report a skip.
+skips() {
+    grep -aE '^[^ ]+ (Test|Suite) .* skipped(\.|: ".*")$|^SKIPPED |^skipped[: ]' "$1" || true
+}
+
+# Tests that only run on request are skipped with a reason that starts with "opt-in: ".
+unexpected_skips() { skips "$1" | grep -av '"opt-in: ' || true; }
+
+# part NAME COMMAND...: runs the command, and reports its result and duration.
 part() {
-    local name=$1 start=$SECONDS code=0
+    local name=$1 log=$logs/${#names[@]} start=$SECONDS code=0 result=ok
     shift
     printf '== %s\n' "$name"
-    "$@" > >(exec tee "$said/${#failed[@]}") 2>&1 || code=$?
-    [ "$code" = 0 ] || failed+=("$name")
-    printf '== %s: %s, %s s\n' "$name" "$([ "$code" = 0 ] && echo ok || echo "FAILED ($code)")" "$((SECONDS - start))"
+    # Not through a pipe, which a process left behind by the part would hold open. tail shows the log, and reads it to its end once
+    # the marker process is gone.
+    : >"$log"
+    in_background /dev/null sleep infinity
+    local marker=$!
+    tail -n +1 -s 0.1 -f --pid="$marker" "$log" &
+    local follower=$!
+    "$@" >>"$log" 2>&1 || code=$?
+    { kill -KILL "$marker"; wait "$marker" "$follower"; } 2>/dev/null || true
+    case $code in
+    0) ;;
+    "$CANNOT_RUN") result=skipped ;;
+    *) result=FAILED ;;
+    esac
+    if [ "${CI:-}" = true ] && [[ $result = skipped || -n $(unexpected_skips "$log") ]]; then
+        echo "FAILED: nothing may be skipped in CI" | tee -a "$log"
+        result=FAILED
+    fi
+    names+=("$name")
+    results+=("$result")
+    printf '== %s: %s, %s s\n' "$name" "$result$([ "$code" = 0 ] || echo " ($code)")" "$((SECONDS - start))"
 }
 
-# Often only the end of a long log is kept: what failed, and how, is said once more there.
+count() { printf '%s\n' "${results[@]}" | grep -cx "$1" || true; }
+
+# Adds up the summary lines of Swift Testing and pytest.
+test_totals() {
+    cat "$logs"/[0-9]* | awk '
+        /^[^ ]+ Test run with [0-9]+ test/ { passed += $5; next }
+        /^[^ ]+ Test .* failed after / { passed--; failed++ }
+        /^[^ ]+ Test .* skipped(\.|: ".*")$/ { passed--; skipped++ }
+        /^=+ .* in [0-9.]+s.* =+$/ {
+            for (i = 3; i <= NF; i++) {
+                if ($i ~ /^passed/) passed += $(i - 1)
+                if ($i ~ /^(failed|error)/) failed += $(i - 1)
+                if ($i ~ /^skipped/) skipped += $(i - 1)
+            }
+        }
+        END { printf "%d passed, %d failed, %d skipped", (passed < 0 ? 0 : passed), failed, skipped }'
+}
+
+# Repeats the skips and failures at the end, because often only the end of a long log is kept.
 finish() {
-    printf '== all of it: %s s\n' "$((SECONDS - began))"
-    [ ${#failed[@]} != 0 ] || exit 0
     local index
-    for index in "${!failed[@]}"; do
-        printf 'FAILED: %s\n' "${failed[index]}"
-        grep -E -A 2 'recorded an issue|: error: |^FAILED|^failed |unexpected signal|Sanitizer' "$said/$index" | head -n 12 | cut -c 1-240 || true
+    for index in "${!names[@]}"; do
+        [[ ${results[index]} = skipped || -n $(skips "$logs/$index") ]] || continue
+        printf 'SKIPPED in: %s\n' "${names[index]}"
+        skips "$logs/$index" | cut -c 1-240 | sed 's/^/    /'
     done
-    exit 1
+    for index in "${!names[@]}"; do
+        [ "${results[index]}" = FAILED ] || continue
+        printf 'FAILED: %s\n' "${names[index]}"
+        grep -aE -A 2 'recorded an issue|: error: |^FAILED|^ERROR |^failed |unexpected signal|Sanitizer' "$logs/$index" |
+            head -n 24 | cut -c 1-240 || true
+    done
+    printf '== total: parts: %s passed, %s failed, %s skipped; tests: %s; %s s\n' \
+        "$(count ok)" "$(count FAILED)" "$(count skipped)" "$(test_totals)" "$SECONDS"
+    [ "$(count FAILED)" = 0 ] || exit 1
+    exit 0
 }
 
-must() {
-    local before=${#failed[@]}
+# Like `part`, but a failure ends the run.
+required_part() {
     part "$@"
-    [ ${#failed[@]} = "$before" ] || finish
+    [ "${results[-1]}" = ok ] || finish
 }
 
-messages_are_fresh() {
+check_generated_messages() {
     swift build --product protogen && Sources/Base/Protobuf/Protos/generate.sh --check
 }
 
 drills() {
     make --no-print-directory package || return
-    local code=0
-    if thorough; then Tests/Lab/drill || code=$?; else Tests/Lab/drill --brief || code=$?; fi
-    # 77: it says itself what this machine lacks.
-    [ "$code" = 77 ] || return "$code"
+    if thorough; then Tests/Lab/drill; else Tests/Lab/drill --brief; fi
 }
 
-# Servers under test sync every write, and there is little to learn from waiting for a disk that others use too: they keep
-# their data in memory where there is room for it. What a disk does to data is the matter of the parts before.
+# Servers sync every write, and integration tests learn little from waiting for a shared disk, so their data is kept in memory if
+# there is enough of it. The unit tests cover the behavior of real disks.
 if [ "$(stat -f -c %T /dev/shm 2>/dev/null)" = tmpfs ] && [ "$(df --output=avail -k /dev/shm | tail -n 1)" -gt 4000000 ]; then
     memory=$(mktemp -d /dev/shm/covey-tests.XXXXXX)
-    # Some programs under test run as another user.
+    # Some tests run a server as another user.
     chmod 0711 "$memory"
 fi
-in_memory() { TMPDIR=${memory:-${TMPDIR:-/tmp}} "$@"; }
 
+# at_priority NICENESS COMMAND...
+at_priority() { TMPDIR=${memory:-${TMPDIR:-/tmp}} nice -n "$1" "${@:2}"; }
 
-# lane NICENESS FILTER: runs those tests, without the lock that lets only one `swift test` at a time run.
-lane() {
-    in_memory nice -n "$1" "$(swift build --show-bin-path)/coveyPackageTests.xctest" --testing-library swift-testing --no-parallel \
-        --filter "$2"
+# swift_tests NICENESS FILTER: runs the test bundle directly, because only one `swift test` can hold the build lock.
+swift_tests() {
+    at_priority "$1" "$(swift build --show-bin-path)/coveyPackageTests.xctest" --testing-library swift-testing --no-parallel --filter "$2"
 }
 
-# Most of these tests wait most of the time, so two run at once. Those that only compare answers give way to those that kill servers
-# and cut networks, which must not fail for want of a processor.
-whole_programs() {
+# python_tests NICENESS WORKERS MARKERS. COLUMNS keeps pytest from cutting the failure messages in its summary.
+python_tests() {
+    COLUMNS=200 at_priority "$1" .deps/venv/bin/pytest -v --durations=5 -n "$2" -m "$3"
+}
+
+# Tests that kill servers and cut networks. They depend on election timeouts, so they must get CPU time when they need it. Most of
+# them wait most of the time, so three can share two cores.
+fault_lane() {
     local code=0
-    lane 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.|BlackBoxTests' >"$said/lane" 2>&1 &
-    beside=$!
-    lane 0 '^(OperationsTests|ClusterTests)\.' || code=$?
-    wait "$beside" || code=$?
-    beside=
-    cat "$said/lane"
+    swift_tests 0 '^OperationsTests\.' || code=$?
+    python_tests 0 3 'not background and not serial' || code=$?
+    python_tests 0 1 'serial' || code=$?
     return "$code"
 }
 
-# Simulated clusters need a processor and nothing else, and most of the other parts wait most of the time.
+# Tests that compare responses or test a single server. They run at a lower priority.
+background_lane() {
+    local code=0
+    swift_tests 5 '^(ClientTests|RaftTransportTests|EtcdctlTests)\.' || code=$?
+    python_tests 5 2 'background and not serial' || code=$?
+    return "$code"
+}
+
+integration_tests() {
+    local code=0 lane
+    in_background "$logs/lane" background_lane
+    lane=$!
+    fault_lane || code=$?
+    wait "$lane" || code=$?
+    cat "$logs/lane"
+    return "$code"
+}
+
+# The simulator needs only CPU time, so it runs at the lowest priority while the other parts wait for their servers.
 seeds=$(thorough && echo 2000 || echo 500)
-simulate() {
+simulator=
+start_simulation() {
     make --no-print-directory simulate SEEDS=1..20 || return
-    nice -n 19 .build/release/covey-sim --seeds "${SEEDS:-21..$seeds}" >"$said/simulated" 2>&1 &
+    in_background "$logs/simulation" nice -n 19 .build/release/covey-sim --seeds "${SEEDS:-21..$seeds}"
     simulator=$!
 }
-simulated() {
+finish_simulation() {
     local code=0
-    [ -n "$simulator" ] || { echo "they were not begun: the first of them failed"; return 1; }
+    [ -n "$simulator" ] || { echo "FAILED: not started, because the first seeds failed"; return 1; }
     wait "$simulator" || code=$?
-    simulator=
-    cat "$said/simulated"
+    cat "$logs/simulation"
     return "$code"
 }
 
-part "layout of the source" make --no-print-directory lint
-must "generated messages match their .proto files" messages_are_fresh
-must "build, warnings are errors" swift build --build-tests
-must "the program as it ships" make --no-print-directory release
+part "formatting" make --no-print-directory lint
+required_part "generated messages match their .proto files" check_generated_messages
+required_part "debug build, warnings are errors" swift build --build-tests
+required_part "release build" make --no-print-directory release
 part "documents and their links" make --no-print-directory docs
-part "simulated clusters under seeded faults, the first of them" simulate
-part "tests" swift test --skip-build --parallel --skip "$apart"
-part "whole programs: the client library, recordings, random operations beside a real server, kills, clusters" whole_programs
-part "the package, on real systemd hosts" drills
-part "simulated clusters under seeded faults, the rest of them" simulated
+part "simulation, first seeds" start_simulation
+part "unit tests" swift test --skip-build --parallel --skip "$external"
+part "integration tests" integration_tests
+part "drills: the package on systemd hosts" drills
+part "simulation, remaining seeds" finish_simulation
 
 finish

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 export SWIFT_BACKTRACE=enable=no
 
-program=.build/release/covey
-[ -x "$program" ] || make release
+binary=.build/release/covey
+[ -x "$binary" ] || make release
 [ $# -gt 0 ] || set -- Inventory/local.yaml
-exec "$program" up "$@"
+exec "$binary" up "$@"

@@ -47,7 +47,7 @@ extension FleetTests {
     }
 
     /// Half a minute, for rules that seldom change, so it runs only when asked for (docs/HACKING.md).
-    @Test(.enabled(if: RealTools.environment("CANARIES") == "true" && RealTools.required(RealTools.etcd35)))
+    @Test(.enabled(if: RealTools.environment("CANARIES") == "true" && RealTools.required(RealTools.etcd35), "opt-in: CANARIES=true"))
     func `a release that fails requests or corrupts data is rolled back`() throws {
         let fleet = try Fleet()
         let folder = fleet.folder
